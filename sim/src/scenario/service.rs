@@ -45,7 +45,23 @@ impl Scenario {
         if seed % 3 == 2 && scenario.nodes >= 3 {
             scenario.add_service_corruption();
         }
+        scenario.add_service_operator();
         scenario
+    }
+
+    /// In two seeds of five, an operator changes the members.
+    fn add_service_operator(&mut self) {
+        let mut stream = Stream::new(self.seed, "service operator");
+        self.admin.pause_ms = stream.pick(&[0, 0, 0, 150, 600]);
+        if self.admin.pause_ms == 0 {
+            return;
+        }
+        self.spares = stream.between(0, 2);
+        for node in self.nodes + 1..=self.machines() {
+            let at_ms = stream.between(1, self.faults_ms);
+            self.add_restart(node, at_ms, at_ms + stream.skewed(1, 2_000));
+        }
+        self.faults.sort_by_key(|it| it.at_ms);
     }
 
     /// Corrupts one node, because the simulator cannot see which entries an embedded node has acknowledged.

@@ -2,7 +2,8 @@
 
 use super::clients::{Map, Value, keep_watching, keep_writing, pause, plain, read_and_write, scan};
 use super::history::{Call, History};
-use super::service::{Leaders, New, Old, operate, retry, serve};
+use super::members::{operate, without_operator};
+use super::service::{Leaders, New, Old, retry, serve};
 use client::ReadFrom;
 use embed::{Error, Handle, MapReply, Node};
 use sim::app::{Cluster, Host, ServiceError, Simulation};
@@ -74,7 +75,8 @@ async fn check_feed<V: Value>(node: &Node<Map<V>>) -> Result<(), Error> {
 fn record(scenario: &Scenario, history: &History, from: ReadFrom, trace: Trace) -> Outcome {
     let (leaders, [of_nodes, of_client, history]) =
         (Leaders::default(), [(); 3].map(|()| history.clone()));
-    let simulation = Simulation::service_in(scenario.clone(), move |host| {
+    let simulation = Simulation::service_in(without_operator(scenario), move |host| {
+        embed::audit::enable(());
         let (leaders, history) = (leaders.clone(), of_nodes.clone());
         async {
             if host.is_upgraded() {
@@ -99,8 +101,9 @@ fn record(scenario: &Scenario, history: &History, from: ReadFrom, trace: Trace) 
             }
         }
     };
+    let scenario = scenario.clone();
     simulation.program("client", client).run_traced(trace, async move |cluster| {
-        let map = operate::<Map<New>>(&cluster).await;
+        let map = operate::<Map<New>>(&cluster, &scenario).await;
         let (_, revision) = retry(|| scan(&map, &history)).await;
         // A waiting watch is woken, and not left to its timeout, however often its wait is cancelled.
         let mut watch = map.watch_changes(.., revision);

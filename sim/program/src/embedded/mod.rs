@@ -8,6 +8,8 @@ mod locks;
 #[cfg(feature = "sim")]
 pub mod map;
 #[cfg(feature = "sim")]
+mod members;
+#[cfg(feature = "sim")]
 mod service;
 
 #[cfg(feature = "sim")]

@@ -1,10 +1,9 @@
-//! What both workloads share: two versions of a value, the life of a node, and an operator.
+//! What both workloads share: two versions of a value, and the life of a node.
 
-use super::clients::pause;
 use client::admin::Term;
-use embed::{Handle, Node, Replicable, replicate};
+use embed::{Node, Replicable, replicate};
 use serde::{Deserialize, Serialize};
-use sim::app::{Cluster, Host, ServiceError};
+use sim::app::{Host, ServiceError};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -68,6 +67,7 @@ pub(super) async fn serve<M: Replicable>(
     leaders: &Leaders,
     work: impl AsyncFnOnce(&Node<M>),
 ) -> Result<(), ServiceError> {
+    // A simulated host has its directory already, which for a spare is that of a node that waits to be added.
     let node =
         replicate::<M>("data").founder(host.number(), &host.cluster().addresses()).start().await?;
     let leadership = async {
@@ -101,14 +101,4 @@ pub(super) async fn retry<T, E, F: Future<Output = Result<T, E>>>(call: impl Fn(
         }
         sleep(Duration::from_millis(100)).await;
     }
-}
-
-/// Connects, and transfers leadership now and then until the faults are over.
-pub(super) async fn operate<M: Replicable>(cluster: &Cluster) -> Handle<M> {
-    let (client, mut stream) = (cluster.connect().await, cluster.stream("transfers"));
-    while !cluster.is_repaired() {
-        pause(&mut stream, 3_000).await;
-        drop(client.admin().transfer(None).await);
-    }
-    Handle::new(client).expect("the cluster replicates this machine")
 }

@@ -1,8 +1,10 @@
 //! Runs a user's service on the nodes' hosts. It starts its own embedded node, which finds the host's ports here.
 
+mod wrong_time;
+
 use super::cluster::Cluster;
 use super::disk::MachineDisk;
-use super::hosts::{Subnet, address_behind_proxy};
+use super::hosts::{Subnet, address, address_behind_proxy};
 use super::machine::ProcessState;
 use super::world::{MachineHandle, SharedWorld, kind};
 use super::{tcp_faults, time_servers};
@@ -93,6 +95,11 @@ impl Host {
     pub fn current() -> Option<Self> {
         Handle::try_current().ok()?;
         PROCESSES.with_borrow(|all| all.get(&madsim::plugin::node())?.upgrade().map(Self))
+    }
+
+    #[must_use]
+    pub fn address_of(node: u64) -> String {
+        address(node)
     }
 
     #[must_use]

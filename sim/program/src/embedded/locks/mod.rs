@@ -1,11 +1,15 @@
 //! The workload `locks`: nodes take turns with a lock, and write under its protection. A client that never dies cancels
-//! its calls for another lock. An operator deposes holders, and finally restores a backup. Next: `ledger`, which judges.
+//! its calls for another lock. An operator deposes holders, and finally restores a backup. Next: `ledger` and
+//! `margins`, which judge.
 
 mod ledger;
+mod margins;
 mod operator;
+mod scratch;
 
 use super::clients::{Value, pause};
-use super::service::{Leaders, New, Old, operate, serve};
+use super::members::{operate, without_operator};
+use super::service::{Leaders, New, Old, serve};
 use embed::{Error, Handle, MapError, Operation, ReplicatedMap};
 use ledger::Ledger;
 use serde::{Deserialize, Serialize};
@@ -24,6 +28,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 enum Key {
     OfNodes,
     Guarded(u8),
+    Scratch(u8),
     OfClient,
     OfOperator,
 }
@@ -33,7 +38,8 @@ type Map<V> = ReplicatedMap<Key, V>;
 pub(super) fn run(scenario: &Scenario, trace: Trace) -> Outcome {
     let (leaders, ledger) = (Leaders::default(), Ledger::new(scenario));
     let of_nodes = ledger.clone();
-    let simulation = Simulation::service_in(scenario.clone(), move |host| {
+    let simulation = Simulation::service_in(without_operator(scenario), move |host| {
+        embed::audit::enable(of_nodes.margins.observer(host.cluster()));
         let (leaders, ledger) = (leaders.clone(), of_nodes.clone());
         async move {
             if host.is_upgraded() {
@@ -45,12 +51,14 @@ pub(super) fn run(scenario: &Scenario, trace: Trace) -> Outcome {
             }
         }
     });
+    let scenario = scenario.clone();
     simulation.run_traced(trace, async move |cluster| {
         let map = operator::connect(&cluster).await;
         let (backup, ..) = tokio::join!(
             operator::back_up(&cluster, &map),
             operator::depose_holders(&cluster, &map, &ledger),
-            operate::<Map<New>>(&cluster),
+            operate::<Map<New>>(&cluster, &scenario),
+            scratch::write(&cluster, &map),
             contend(&cluster, &map, "first contender"),
             contend(&cluster, &map, "second contender"),
         );

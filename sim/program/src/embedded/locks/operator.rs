@@ -38,13 +38,12 @@ pub(super) async fn back_up(cluster: &Cluster, map: &Client) -> (Header, Bytes) 
 
 pub(super) async fn depose_holders(cluster: &Cluster, map: &Client, ledger: &Ledger) {
     let mut stream = cluster.stream("depositions");
-    // Only a map with queues lists its leases.
+    // The keys of a deposed holder end with it only in a map with queues, and only that lists its leases.
     retry(|| map.leases(..)).await;
-    ledger.on_upgraded();
     while !cluster.is_repaired() {
         pause(&mut stream, 2_000).await;
         if let Ok(Some(entry)) = map.get(Key::OfNodes).await {
-            ledger.on_deposing(entry.lease.expect("it is a lock"));
+            ledger.margins.on_deposing(entry.lease.expect("it is a lock"));
             drop(map.compare_and_remove(Key::OfNodes, entry.revision).await);
         }
     }
