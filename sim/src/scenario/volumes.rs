@@ -1,13 +1,26 @@
 //! The scenarios of the workloads `volumes` and `disasters`: the usual faults, and volumes that are lost and return.
 
 use super::{Fault, Scenario};
+use crate::hardware::damage::Decay;
 use crate::support::streams::Stream;
 
 /// A replacement takes a few seconds, and several should fit into a run.
 const STRETCH: u64 = 2;
 const HEALING_MS: u64 = 90_000;
+/// Corruption needs a log, so the faults of its seeds leave this much time for the bootstrap.
+const BOOTSTRAP_MS: u64 = 4_000;
 
 impl Scenario {
+    /// The corruption that a node has to notice and repair.
+    pub(crate) const VOLUME_DECAYS: [Decay; 6] = [
+        Decay::Bit,
+        Decay::Page,
+        Decay::SnapshotBit,
+        Decay::SnapshotPage,
+        Decay::SnapshotTruncation,
+        Decay::IndexBit,
+    ];
+
     pub(super) fn for_volumes(seed: u64) -> Self {
         let stream = &mut Stream::new(seed, "volumes");
         let mut scenario = Self::for_service(seed).with_slow_io();
@@ -15,13 +28,17 @@ impl Scenario {
         (scenario.healing_ms, scenario.streams.window_bytes) = (HEALING_MS, 0);
         scenario.faults_ms *= STRETCH;
         scenario.faults.iter_mut().for_each(|it| it.at_ms *= STRETCH);
-        if stream.one_in(2) {
+        let has_corruption = seed % 3 == 2;
+        if stream.one_in(2) && !has_corruption {
             scenario.disturb_bootstrap(stream);
         }
         for _ in 0..stream.between(1, 5) {
             let (node, at_ms) =
                 (stream.between(1, scenario.machines()), stream.between(500, scenario.faults_ms));
             scenario.lose_volume(node, at_ms, 6_000, stream);
+        }
+        if has_corruption {
+            scenario.corrupt_volumes(stream);
         }
         scenario.drop_faults_of_absent_nodes();
         scenario.faults.retain(|it| it.at_ms < scenario.faults_ms);
@@ -44,6 +61,22 @@ impl Scenario {
         }
         scenario.faults.sort_by_key(|it| it.at_ms);
         scenario
+    }
+
+    /// Half of the corruption is found by a restart, and the rest only when it is read.
+    fn corrupt_volumes(&mut self, stream: &mut Stream) {
+        // Most of a larger segment would be filler.
+        (self.engine.segment_bytes_max, self.engine.snapshot_log_bytes) = (16_384, 2_000);
+        self.faults_ms += BOOTSTRAP_MS;
+        self.faults.iter_mut().for_each(|it| it.at_ms += BOOTSTRAP_MS);
+        for _ in 0..stream.between(2, 10) {
+            let node = stream.between(1, self.machines());
+            let at_ms = stream.between(BOOTSTRAP_MS, self.faults_ms);
+            self.add(at_ms, Fault::DiskRot { node, how: stream.pick(&Self::VOLUME_DECAYS) });
+            if stream.one_in(2) {
+                self.add_restart(node, at_ms + 1, at_ms + 1 + stream.skewed(1, 500));
+            }
+        }
     }
 
     /// A cut link lets some initial members finish long before the others.

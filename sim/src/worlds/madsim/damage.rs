@@ -3,6 +3,7 @@
 
 use super::hosts::address;
 use super::machine::Machine;
+use super::volume::Volumes;
 use super::world::World;
 use crate::checkers::oracle::corruption;
 use crate::hardware::damage::{self, Decay};
@@ -28,6 +29,9 @@ impl World {
         if !self.service_hosts.is_empty() {
             return self.try_allow_service_damage(node);
         }
+        if !self.volumes.is_empty() {
+            return self.try_allow_volume_damage(node, how);
+        }
         // Raising the cluster's feature level needs all members, and a node with a damaged disk may refuse to start.
         if (self.has_gateways || self.scenario.has_applications()) && self.agreed < LEVEL_MAX {
             return false;
@@ -40,10 +44,20 @@ impl World {
 
     /// Embedded nodes are not observed, so only one of at least three is ever corrupted.
     fn try_allow_service_damage(&mut self, node: u64) -> bool {
-        let is_allowed = self.machines.len() >= 3
+        let is_allowed = self.scenario.nodes >= 3
             && self.machines.iter().all(|it| it.id.0 == node || !it.is_struck);
         self.machine(node).is_struck |= is_allowed;
         is_allowed
+    }
+
+    fn try_allow_volume_damage(&mut self, machine: u64, how: Decay) -> bool {
+        let (at, now_us) = (node_index(machine), self.now_us());
+        let verdict =
+            Volumes::permit_corruption(&mut self.volumes, at, &self.machines[at].disk, how, now_us);
+        if let Err(reason) = verdict {
+            self.trace_text(Party::Node(machine), format_args!("corruption skipped: {reason}"));
+        }
+        verdict.is_ok()
     }
 
     fn record_damage_verdict(&mut self, node: u64, verdict: Result<Permit, String>) -> bool {

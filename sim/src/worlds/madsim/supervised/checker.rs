@@ -7,7 +7,7 @@ use crate::scenario::Scenario;
 use crate::trace::{Party, format};
 use crate::worlds::madsim::cluster::Cluster;
 use crate::worlds::madsim::hosts::address;
-use crate::worlds::madsim::volume::Volumes;
+use crate::worlds::madsim::volume::{LogSummary, Volumes};
 use crate::worlds::madsim::world::{World, kind};
 use crate::worlds::real_nodes::{lock, node_index};
 use engine::engine::RoleName;
@@ -43,7 +43,7 @@ impl Deployment {
 pub(super) struct Checker {
     cluster: Option<ClusterId>,
     /// The cluster that has had a leader.
-    led: Option<ClusterId>,
+    pub(super) led: Option<ClusterId>,
     directories: BTreeMap<NodeId, (u8, u8)>,
     votes: Votes,
     leaders: BTreeMap<Term, NodeId>,
@@ -172,6 +172,7 @@ impl Observer for PodObserver {
             }
         }
         let volume = &mut world.volumes[node_index(self.machine)].attached;
+        volume.log = LogSummary::of(replica);
         volume.awaits_voter = raft.leader().is_none() && raft.awaited_voters().next().is_some();
         if volume.membership.as_ref().is_none_or(|(_, known)| known != raft.membership()) {
             volume.membership = Some((raft.membership_index(), raft.membership().clone()));

@@ -1,9 +1,10 @@
 //! The workload `volumes`: nodes under a supervisor that gives all of them one start command, as Kubernetes does.
 //!
 //! They begin with empty volumes, so the real code bootstraps, joins and replaces them. Next: `pod` for that command,
-//! `checker` for the rules, `operator` for what a person has to do after the faults.
+//! `checker` for the rules, `clients` for the messages, `operator` for what a person has to do after the faults.
 
 mod checker;
+mod clients;
 mod operator;
 pub(super) mod pod;
 
@@ -14,19 +15,13 @@ use super::faults::Faults;
 use super::hosts::Subnet;
 use super::volume::Volumes;
 use super::world::{SharedWorld, World};
-use crate::checkers::oracle::Rule;
 use crate::checkers::outcome::Outcome;
 use crate::hardware::disk::SimDisk;
 use crate::scenario::Scenario;
 use crate::trace::Trace;
 use crate::worlds::real_nodes::lock;
 use checker::Deployment;
-use client::NewMessage;
-use madsim_tokio::time::sleep;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
-
-const SEND_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) async fn run(scenario: Scenario, trace: Trace) -> Outcome {
     let shared = SharedWorld::new(scenario.clone(), trace);
@@ -48,14 +43,14 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Outcome {
             })
             .id()
     }));
-    let (producer, duplicate) =
-        (Subnet::Application.host(1, "producer"), Subnet::Application.host(2, "duplicate"));
-    producer.spawn(Box::pin(produce_and_verify(deployment.clone())));
+    let (clients, duplicate) =
+        (Subnet::Application.host(1, "clients"), Subnet::Application.host(2, "duplicate"));
+    clients.spawn(Box::pin(clients::run(deployment.clone())));
     if cluster.stream("duplicate").one_in(4) {
         duplicate.spawn(Box::pin(pod::run_duplicate(deployment.clone())));
     }
     let operator = madsim::task::spawn(operator::run(deployment.clone(), nodes.clone()));
-    let faults = Faults::new(&shared, nodes, [&producer, &duplicate].into_iter());
+    let faults = Faults::new(&shared, nodes, [&clients, &duplicate].into_iter());
 
     let deadline_us = scenario.end_us();
     let on_repair = || cluster.is_repaired.store(true, Ordering::Relaxed);
@@ -71,41 +66,7 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Outcome {
     operator.abort();
     let mut outcome = shared.lock().outcome(result);
     lock(&deployment.checker).add_counts(&mut outcome.counts);
+    outcome.counts.damaged = shared.lock().volumes.iter().map(|it| it.corrupted() as u64).sum();
     shared.release();
     outcome
-}
-
-/// Sends until all machines vote, and then looks for every acknowledged message.
-async fn produce_and_verify(Deployment { cluster, checker }: Deployment) {
-    let client = cluster.connect().await;
-    let (queue, mut missing) = (client.queue("orders"), Vec::new());
-    while !cluster.is_repaired()
-        || !lock(&checker).missing_voters(&cluster.shared.lock()).is_empty()
-    {
-        let id = client.mint_id();
-        let send =
-            queue.send(NewMessage { id: Some(id), ..NewMessage::default() }, Default::default());
-        missing.extend(
-            matches!(cluster.shared.cancellable(Box::pin(send)).await, Some(Ok(_))).then_some(id),
-        );
-        sleep(SEND_INTERVAL).await;
-    }
-    lock(&checker).acknowledged = missing.len() as u64;
-    let mut after = None;
-    loop {
-        let Ok(page) = queue.browse(after, 1_000).await else {
-            sleep(SEND_INTERVAL).await;
-            continue;
-        };
-        missing.retain(|id| page.iter().all(|it| it.message.id != *id));
-        let Some(last) = page.last() else { break };
-        after = Some(last.place);
-    }
-    if !missing.is_empty() {
-        cluster.shared.lock().report_violation(
-            Rule::NothingLost,
-            format!("{} acknowledged messages are gone", missing.len()),
-        );
-    }
-    lock(&checker).is_verified = true;
 }

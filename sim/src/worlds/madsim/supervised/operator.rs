@@ -48,8 +48,7 @@ fn plan(checker: &mut Checker, all: &[Volumes]) -> Vec<(u64, Option<usize>)> {
     }));
     let lost = Volumes::lost_in_bootstrap(all);
     let founders = all.iter().filter(|it| it.is_founder).count();
-    checker.is_excused |=
-        swaps.is_empty() && 2 * lost > founders && checker.committed.0 == LogIndex::ZERO;
+    checker.is_excused |= swaps.is_empty() && 2 * lost > founders && checker.led.is_none();
     swaps
 }
 
