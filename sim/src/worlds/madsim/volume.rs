@@ -26,8 +26,8 @@ pub(super) struct Volume {
     pub(super) node: Option<NodeId>,
     /// The newest membership in its log.
     pub(super) membership: Option<(LogIndex, Membership)>,
-    /// Whether a torn write keeps its node from electing a leader without some other voter.
-    pub(super) awaits_voter: bool,
+    /// The voters without which its node elects no leader, after a torn write.
+    pub(super) awaited_voters: Vec<NodeId>,
     pub(super) log: LogSummary,
     was_corrupted: bool,
 }
@@ -68,8 +68,8 @@ impl Volume {
         let mut id = [1; 16];
         (id[0], id[1]) = name;
         let metadata = MetadataStore::Simulated { id: Claim(id), files: Default::default() };
-        let (node, membership, awaits_voter, log, was_corrupted) = Default::default();
-        Self { name, metadata, node, membership, awaits_voter, log, was_corrupted }
+        let (node, membership, awaited_voters, log, was_corrupted) = Default::default();
+        Self { name, metadata, node, membership, awaited_voters, log, was_corrupted }
     }
 
     fn is_lasting_voter(&self) -> bool {

@@ -83,6 +83,10 @@ impl Checker {
         }
     }
 
+    pub(super) fn has_started(&self, node: NodeId) -> bool {
+        self.directories.contains_key(&node)
+    }
+
     /// Empty once the members are exactly one voter on each machine.
     pub(super) fn missing_voters(&self, world: &World) -> Vec<String> {
         let membership = &self.committed.1;
@@ -173,7 +177,7 @@ impl Observer for PodObserver {
         }
         let volume = &mut world.volumes[node_index(self.machine)].attached;
         volume.log = LogSummary::of(replica);
-        volume.awaits_voter = raft.leader().is_none() && raft.awaited_voters().next().is_some();
+        volume.awaited_voters = raft.awaited_voters().filter(|_| raft.leader().is_none()).collect();
         if volume.membership.as_ref().is_none_or(|(_, known)| known != raft.membership()) {
             volume.membership = Some((raft.membership_index(), raft.membership().clone()));
         }

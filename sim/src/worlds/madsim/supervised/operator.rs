@@ -1,13 +1,16 @@
-//! After the faults, does only what the manual asks of a person: deletes the volume of a removed member, and brings
-//! volumes back if the attached ones are no quorum. The nodes have to do the rest.
+//! After the faults, does only what the manual asks of a person: deletes the volume of a removed member, brings
+//! volumes back if the attached ones are no quorum, and discards a torn write that waits for a voter without any.
+//! The nodes have to do the rest.
 
 use super::checker::{Checker, Deployment};
 use crate::checkers::oracle::quorums::has_quorum;
+use crate::trace::{Party, format};
 use crate::worlds::madsim::machine::ProcessState;
 use crate::worlds::madsim::volume::{Volume, Volumes};
 use crate::worlds::real_nodes::{lock, node_index};
 use engine::ids::{LogIndex, NodeId};
 use engine::raft::Membership;
+use engine::storage::Store;
 use madsim::runtime::Handle;
 use madsim::task::NodeId as Host;
 use madsim_tokio::time::sleep;
@@ -20,13 +23,32 @@ pub(super) async fn run(Deployment { cluster, checker }: Deployment, hosts: Vec<
     loop {
         sleep(LOOK_INTERVAL).await;
         let swaps = plan(&mut lock(&checker), &cluster.shared.lock().volumes);
-        for (machine, place) in swaps {
+        let stop = |machine| {
             Handle::current().kill(hosts[node_index(machine)]);
             let mut world = cluster.shared.lock();
             world.machine(machine).end_incarnation(ProcessState::Stopped);
-            world.swap_volume(machine, place);
+            world
+        };
+        let stuck = waiting_in_vain(&lock(&checker), &cluster.shared.lock().volumes);
+        if let Some(machine) = stuck.filter(|_| swaps.is_empty()) {
+            let mut world = stop(machine);
+            let discarded = Store::discard_torn_write(&mut world.machine(machine).disk);
+            let what = format::discarded_torn_write(&discarded);
+            world.trace_text(Party::Node(machine), format_args!("{what}"));
+        }
+        for (machine, place) in swaps {
+            stop(machine).swap_volume(machine, place);
         }
     }
+}
+
+/// A machine that waits only for initial members that have never finished their first start.
+fn waiting_in_vain(checker: &Checker, all: &[Volumes]) -> Option<u64> {
+    (1..).zip(all).find_map(|(machine, it)| {
+        let awaited = &it.attached.awaited_voters;
+        (!awaited.is_empty() && !awaited.iter().any(|it| checker.has_started(*it)))
+            .then_some(machine)
+    })
 }
 
 /// The machines that get another volume, each with the place of a detached one.
@@ -68,5 +90,5 @@ fn can_elect((index, committed): &(LogIndex, Membership), all: &[Volumes]) -> bo
     };
     let newer = members().filter_map(|it| it.membership.as_ref()).filter(|(at, _)| at > index);
     newer.map(|(_, it)| it).chain([committed]).all(|it| has_quorum(it, is_attached))
-        && !members().any(|it| it.awaits_voter)
+        && members().all(|it| it.awaited_voters.is_empty())
 }
