@@ -101,8 +101,8 @@ const EXCLUSIONS: &[(Ingredient, &[Ingredient], &str)] = {
         (Workload(Map), &[Workload(Locks)], "its checker has to know every revision of the map"),
         (
             Embedded,
-            &[Faults(Membership), Faults(PerformanceModel)],
-            "the simulator sees only the ports of an embedded node, so it cannot count its work, or replace it",
+            &[Faults(PerformanceModel)],
+            "the simulator sees only the ports of an embedded node, so it cannot count its work",
         ),
         (
             Supervised,
@@ -116,7 +116,7 @@ const EXCLUSIONS: &[(Ingredient, &[Ingredient], &str)] = {
         ),
         (
             Supervised,
-            &[Faults(Corruption), Faults(Upgrades), Faults(PerformanceModel)],
+            &[Faults(Upgrades), Faults(PerformanceModel)],
             "their budgets take a machine for one node too",
         ),
         (
@@ -124,6 +124,7 @@ const EXCLUSIONS: &[(Ingredient, &[Ingredient], &str)] = {
             &[Workload(Volumes), Faults(Membership)],
             "its operator alone exchanges volumes",
         ),
+        (Workload(Disasters), &[Faults(Corruption)], "its operator alone corrupts copies"),
         (
             In(World::Processes),
             &[Applications, Workload(Tour)],

@@ -41,7 +41,7 @@ pub enum WorkloadKind {
     Map,
     /// Embedded nodes that compete for a lock in a replicated map.
     Locks,
-    /// A producer, on nodes that all have one start command, and whose volumes are lost and return.
+    /// A producer and a consumer, on nodes that all have one start command, and whose volumes are lost and return.
     Volumes,
     /// Producers on two such clusters, and an operator who copies, swaps, reinstalls and restores them.
     Disasters,
