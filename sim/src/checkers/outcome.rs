@@ -118,7 +118,7 @@ pub struct RunStats {
     pub damaged: u64,
     /// Nodes that refused to run at the end because of disk damage.
     pub excused: u64,
-    /// What the checker of the delivery contract has judged; counted in the lockstep world.
+    /// What the rules on delivery and progress have judged; counted in the lockstep world.
     #[serde(default)]
     pub scrutiny: Scrutiny,
 }

@@ -1,6 +1,9 @@
 //! Progress: once all faults have ended, all nodes converge on the same state, and clients are served.
 //!
-//! A node may stay down only if injected disk damage explains it; see [`excuses`](super::excuses).
+//! A node may stay down only if injected disk damage explains it; see [`excuses`](super::excuses). Next:
+//! `during_faults` for the time before.
+
+pub(crate) mod during_faults;
 
 use super::excuses::AcceptedDownReason;
 use super::{Rule, Violation};
