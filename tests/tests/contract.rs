@@ -45,6 +45,16 @@ fn generated_applications_get_what_was_promised() {
 }
 
 #[test]
+fn applications_go_on_with_a_restored_backup() {
+    let restored = (0..12).map(|seed| {
+        let outcome = lockstep::run_scenario(&draw(World::Lockstep, seed, &[Generated]));
+        assert!(outcome.verdict.is_ok(), "seed {seed}: {}", outcome.verdict);
+        outcome.counts.scrutiny.restored
+    });
+    assert!(restored.sum::<u64>() > 0);
+}
+
+#[test]
 fn a_late_command_destroys_nothing_newer() {
     sweep(World::Lockstep, 20, Cleanup);
 }
@@ -69,6 +79,7 @@ fn schedules_send_each_tick_once() {
 /// Runs applications that use nothing of level 10, on builds of this level.
 fn run_at_level(mut scenario: Scenario, level: u16) -> Verdict {
     let builds = (1..=scenario.machines()).map(|node| Fault::OldBuild { node, level, starts: 100 });
+    scenario.faults.retain(|it| !matches!(it.fault, Fault::OldBuild { .. }));
     scenario.faults.splice(..0, builds.map(|fault| TimedFault { at_ms: 0, fault }));
     let workload =
         Workload { uses_level_9: level >= 9, uses_level_10: false, ..Workload::of(&scenario) };

@@ -1,7 +1,8 @@
 //! Adapts the settings and faults of a seed to applications, and adds what some of them need. Next: `contract`.
 
+use super::corruption::CORRUPTION_SEEDS;
 use super::exclusions::FaultClass;
-use super::{EngineSettings, Fault, Scenario, Workload, WorkloadKind};
+use super::{EngineSettings, Fault, IoKind, Scenario, Workload, WorkloadKind, World};
 use crate::support::streams::Stream;
 
 pub(crate) const OUTAGE_MS_MIN: u64 = 7_000;
@@ -22,7 +23,7 @@ const BOUNDS_KEPT: [&str; 6] = [
 ];
 
 impl Scenario {
-    pub(super) fn for_applications(seed: u64, workloads: &[WorkloadKind]) -> Self {
+    pub(super) fn for_applications(seed: u64, world: World, workloads: &[WorkloadKind]) -> Self {
         use WorkloadKind::{Deadlines, Liveness, Pipeline, Schedules};
         let stream = &mut Stream::new(seed, "contract scenario");
         let mut it = Self::without_performance_model(seed);
@@ -43,6 +44,13 @@ impl Scenario {
             it.faults.retain(|timed| timed.fault.class() != Some(FaultClass::Clocks));
         }
         it.drop_faults_of_absent_nodes();
+        let builds = &mut Stream::new(seed, "builds of applications");
+        let has_one_build = world == World::Gateway
+            || it.performance_model().is_enabled()
+            || CORRUPTION_SEEDS.contains(&seed);
+        if !has_one_build && builds.one_in(3) {
+            it.add_rolling_upgrade(builds);
+        }
         if workloads.contains(&Schedules) && stream.below(workloads.len() + 3) < 3 {
             it.add_outage_or_wrong_time(stream);
         } else if workloads.contains(&Deadlines) && stream.below(workloads.len() + 3) < 3 {
@@ -52,7 +60,11 @@ impl Scenario {
             }
         } else if !it.has_clock_faults() && !stream.one_in(3) {
             let at_ms = stream.between(it.faults_ms / 5, it.faults_ms * 3 / 4);
-            it.insert_outage(at_ms, OUTAGE_MS_MIN + stream.between(0, 5_000));
+            let for_ms = OUTAGE_MS_MIN + stream.between(0, 5_000);
+            match Stream::new(seed, "kind of outage").one_in(4) {
+                true => it.insert_hanging_reads(at_ms, 2 * for_ms),
+                false => it.insert_outage(at_ms, for_ms),
+            }
         }
         it.remove_excluded_faults(workloads);
         if workloads.contains(&Liveness) {
@@ -76,9 +88,25 @@ impl Scenario {
         engine.waiting_requests_max = usual.waiting_requests_max;
     }
 
+    fn postpone_faults(&mut self, from_ms: u64, by_ms: u64) {
+        self.faults.iter_mut().filter(|it| it.at_ms >= from_ms).for_each(|it| it.at_ms += by_ms);
+        self.faults_ms += by_ms;
+    }
+
+    /// An outage in which only the responses wait that need a body from the disk. It outlasts a time limit and its grace
+    /// period.
+    fn insert_hanging_reads(&mut self, at_ms: u64, for_ms: u64) {
+        self.postpone_faults(at_ms, for_ms);
+        // Snapshots evict bodies from the cache, but new entries have to fit into it.
+        self.engine.snapshot_log_bytes = self.engine.snapshot_log_bytes.min(2_000);
+        self.engine.log_cache_bytes_max = self.engine.log_cache_bytes_max.max(20_000);
+        for node in 1..=self.machines() {
+            self.add(at_ms, Fault::SlowIo { node, io: IoKind::Read, delay_ms: for_ms, for_ms });
+        }
+    }
+
     fn insert_outage(&mut self, at_ms: u64, for_ms: u64) {
-        self.faults.iter_mut().filter(|it| it.at_ms >= at_ms).for_each(|it| it.at_ms += for_ms);
-        self.faults_ms += for_ms;
+        self.postpone_faults(at_ms, for_ms);
         self.add(at_ms, Fault::CrashAll);
         self.add(at_ms, Fault::Heal);
         (1..=self.machines()).for_each(|node| self.add(at_ms + for_ms, Fault::Restart { node }));
@@ -101,6 +129,16 @@ impl Scenario {
         use FaultClass::{Corruption, DiskErrors, PerformanceModel, SlowDisks};
         let mut classes = self.faults.iter().filter_map(|it| it.fault.class());
         classes.any(|it| matches!(it, SlowDisks | DiskErrors | Corruption | PerformanceModel))
+    }
+
+    /// The time of the first fault that is not one of the links.
+    pub(crate) fn first_machine_fault_ms(&self) -> Option<u64> {
+        let is_of_machine = |fault: &Fault| {
+            !fault.is_whole_run_setting()
+                && fault.class().is_some_and(|it| it != FaultClass::Partitions)
+                || matches!(fault, Fault::Ambush { blink: true, .. })
+        };
+        self.faults.iter().filter(|it| is_of_machine(&it.fault)).map(|it| it.at_ms).min()
     }
 
     /// From each power failure of all nodes to the next start of any.

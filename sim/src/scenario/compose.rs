@@ -97,7 +97,7 @@ impl World {
             (_, WorkloadKind::Disasters) => Scenario::for_disasters(seed),
             (_, WorkloadKind::Tour) => Scenario::for_tour(seed),
             (_, it) if it.is_embedded() => Scenario::for_embedded_workload(seed),
-            _ => Scenario::for_applications(seed, &workloads),
+            _ => Scenario::for_applications(seed, self, &workloads),
         };
         let can_corrupt =
             |it: &WorkloadKind| *it == WorkloadKind::Operations || it.is_application();

@@ -1,10 +1,10 @@
 //! Extends a scenario with slow I/O, or with faults that last, like the liveness mode of TigerBeetle's simulator.
 //!
-//! The earlier faults are repaired. Then a minority gets any faults, and all disks may become slow, for longer than the
+//! The earlier faults are repaired, and the operator stops. Then a minority gets any faults, and all disks may become slow, for longer than the
 //! others may take to make progress. Next: `liveness` for what is required meanwhile.
 
 use super::exclusions::FaultClass;
-use super::liveness::{LOG_CACHE_BYTES_MIN, RECONNECT_MS};
+use super::liveness::{LOG_CACHE_BYTES_MIN, LOSS_PPM_MAX, RECONNECT_MS, STALL_PPM_MAX};
 use super::{Fault, IoKind, LatencyDistribution, LeaderFault, Network, Scenario, TimedFault};
 use crate::support::streams::Stream;
 use std::collections::BTreeSet;
@@ -39,10 +39,10 @@ impl Scenario {
     }
 
     pub(super) fn add_lasting_faults(&mut self, stream: &mut Stream) {
-        self.bound_latency();
+        self.bound_latency(stream);
         // The progress limit allows for no small window or work budget, and for no fault that waits for an event.
         self.faults.retain(|timed| {
-            !timed.fault.is_whole_run_setting()
+            (!timed.fault.is_whole_run_setting() || matches!(timed.fault, Fault::OldBuild { .. }))
                 && !matches!(timed.fault, Fault::SlowIo { .. } | Fault::Ambush { .. })
         });
         let drawn = core::mem::take(&mut self.engine);
@@ -58,6 +58,7 @@ impl Scenario {
         let minority = self.confine_corruption((self.nodes - 1) / 2);
         let repaired_ms = self.faults_ms;
         self.add_repairs(repaired_ms);
+        self.admin.until_ms = (self.admin.pause_ms > 0).then_some(repaired_ms);
 
         let mut at_ms = repaired_ms + 9_000;
         let faulty_nodes = match stream.below(6) {
@@ -88,8 +89,8 @@ impl Scenario {
         self.faults_ms = at_ms + 2_000 + self.progress_limit_ms() * 9 / 8;
     }
 
-    /// Random loss and stalls last for the whole fault phase, and leave no bound on any latency.
-    fn bound_latency(&mut self) {
+    /// Random loss and stalls last for the whole fault phase. They excuse lapsed leases, so most runs have none.
+    fn bound_latency(&mut self, stream: &mut Stream) {
         let Network { latency_us_min, latency_us_max, duplicate_ppm, encode, .. } = self.network;
         self.network = Network {
             latency_us_min,
@@ -100,6 +101,10 @@ impl Scenario {
             ..Network::default()
         };
         (self.streams, self.disk.stall_ppm) = Default::default();
+        if stream.one_in(3) {
+            self.network.loss_ppm = stream.pick(&[0, 10_000, LOSS_PPM_MAX]);
+            self.disk.stall_ppm = stream.pick(&[0, 1_000, STALL_PPM_MAX]);
+        }
     }
 
     /// A node with corruption counts as faulty for good, so at most `minority` nodes keep theirs. Returns how many others
@@ -138,7 +143,7 @@ impl Scenario {
                 repairs.push(needed);
             }
         }
-        repairs.extend((1..=self.nodes).map(|node| Fault::Restart { node }));
+        repairs.extend((1..=self.machines()).map(|node| Fault::Restart { node }));
         repairs.into_iter().for_each(|fault| self.add(at_ms, fault));
     }
 
@@ -153,7 +158,7 @@ impl Scenario {
             self.engine.log_cache_bytes_max =
                 self.engine.log_cache_bytes_max.max(LOG_CACHE_BYTES_MIN);
         }
-        for node in 1..=self.nodes {
+        for node in 1..=self.machines() {
             self.add(at_ms, Fault::SlowIo { node, io, delay_ms, for_ms: FOR_EVER_MS });
             if is_uneven {
                 delay_ms = stream.pick(&SLOW_IO_DELAYS_MS);
@@ -163,7 +168,7 @@ impl Scenario {
 
     fn add_lasting_fault(&mut self, at_ms: u64, stream: &mut Stream) {
         use LeaderFault::{Crash, Deafen, Kill, Mute, Pause};
-        let [node, other] = [(); 2].map(|()| stream.between(1, self.nodes));
+        let [node, other] = [(); 2].map(|()| stream.between(1, self.machines()));
         let for_ms = FOR_EVER_MS;
         let fault = match stream.weighted(&[6, 6, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1]) {
             0 => Fault::SlowIo { node, io: stream.pick(&IO_KINDS), delay_ms: for_ms, for_ms },
@@ -188,7 +193,7 @@ impl Scenario {
     /// Forces an election under the lasting faults. Beside a faulty node it is mostly a pause, because nothing is required
     /// of a restarted node that cannot hear all voters.
     fn add_short_fault(&mut self, at_ms: u64, has_faulty_node: bool, stream: &mut Stream) {
-        let (node, for_ms) = (stream.between(1, self.nodes), stream.between(1, 1_500));
+        let (node, for_ms) = (stream.between(1, self.machines()), stream.between(1, 1_500));
         if has_faulty_node && !stream.one_in(4) {
             self.add(at_ms, Fault::StrikeLeader { blow: LeaderFault::Pause, for_ms });
         } else if stream.one_in(4) {

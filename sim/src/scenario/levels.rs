@@ -29,7 +29,7 @@ enum VersionMix {
 
 impl Scenario {
     fn version_mix(&self) -> VersionMix {
-        // These have a subject of their own, or are judged by the newest rules.
+        // These have a subject of their own, or name their builds.
         if self.performance_model().is_enabled()
             || TOPIC_SEEDS.contains(&self.seed)
             || !self.runs(super::WorkloadKind::Operations)
@@ -54,7 +54,7 @@ impl Scenario {
     /// The highest cluster level (protocol version) that a node supports in an incarnation, counted from 1.
     #[must_use]
     pub fn level(&self, node: NodeId, life: u64) -> u16 {
-        if let Some((_, level, _)) = self.old_builds().find(|it| it.0 == node.0 && life <= it.2) {
+        if let Some(level) = self.explicit_level(node.0, life) {
             return level;
         }
         let is_new = match self.version_mix() {
@@ -72,6 +72,42 @@ impl Scenario {
             }
         };
         if is_new { LEVEL_MAX } else { PREVIOUS_LEVEL }
+    }
+
+    /// A rollback is left out unless a member certainly holds the cluster at its level.
+    fn explicit_level(&self, node: u64, life: u64) -> Option<u16> {
+        let builds_of = |node| self.old_builds().filter(move |it| it.0 == node);
+        let (_, level, starts) = builds_of(node).filter(|it| life <= it.2).min_by_key(|it| it.2)?;
+        let holds = |node| builds_of(node).eq([(node, level, EXPLICIT_STARTS_MAX)]);
+        if self.admin.pause_ms == 0 && (1..=self.nodes).any(holds) {
+            return Some(level);
+        }
+        builds_of(node).filter(|it| it.2 <= starts).map(|it| it.1).max()
+    }
+
+    /// Begins with the last release, and upgrades one node after another. In a third of the cases one node is left
+    /// out, and the others are rolled back.
+    pub(super) fn add_rolling_upgrade(&mut self, stream: &mut Stream) {
+        let rolls_back = self.admin.pause_ms == 0 && stream.one_in(3);
+        let held = rolls_back.then(|| stream.between(1, self.nodes));
+        let (rounds, nodes) = (if rolls_back { 2 } else { 1 }, self.nodes);
+        let old_starts = if rolls_back { 1 } else { stream.pick(&[1, 1, 2]) };
+        for node in 1..=nodes {
+            let builds: &[_] = match held {
+                None => &[(PREVIOUS_LEVEL, old_starts)],
+                Some(held) if held == node => &[(PREVIOUS_LEVEL, EXPLICIT_STARTS_MAX)],
+                Some(_) => &[(PREVIOUS_LEVEL, 1), (LEVEL_MAX, 2), (PREVIOUS_LEVEL, 3)],
+            };
+            for &(level, starts) in builds {
+                self.add(0, Fault::OldBuild { node, level, starts });
+            }
+        }
+        let restarts = rounds * old_starts * nodes;
+        let step_ms = self.faults_ms * 3 / 4 / (restarts + 1);
+        for restart in 0..restarts {
+            let at_ms = (restart + 1) * step_ms + stream.between(0, step_ms);
+            self.add_restart(restart % nodes + 1, at_ms, at_ms + stream.skewed(1, 500));
+        }
     }
 
     /// The node, level and starts of each [`Fault::OldBuild`].
@@ -157,6 +193,22 @@ mod tests {
         for scenario in scenarios.iter().filter(|it| it.version_mix() == VersionMix::Rising) {
             let levels = |node| (1..=5).map(move |life| scenario.level(NodeId(node), life));
             assert!((1..=scenario.machines()).all(|node| levels(node).is_sorted()));
+        }
+    }
+
+    #[test]
+    fn a_node_is_rolled_back_only_beside_one_that_holds_the_level() {
+        for (starts, expected) in [(100, [10, 11, 10, 11]), (99, [10, 11, 11, 11])] {
+            let builds = [(1, 10, 3), (1, 10, 1), (1, 11, 2), (2, 10, starts)];
+            let builds = builds.map(|(node, level, starts)| {
+                format!("{{ at_ms = 0, fault = 'old_build', node = {node}, level = {level}, starts = {starts} }}")
+            });
+            let text = format!(
+                "seed = 1\nnodes = 3\nfaults_ms = 1\nhealing_ms = 1\nfaults = [{}]",
+                builds.join(",")
+            );
+            let scenario = Scenario::parse(&text).expect("a scenario");
+            assert_eq!([1, 2, 3, 4].map(|life| scenario.level(NodeId(1), life)), expected);
         }
     }
 

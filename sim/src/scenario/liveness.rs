@@ -1,15 +1,20 @@
 //! When a cluster has to make progress although faults are in force, and how soon.
 //!
-//! This follows from the scenario alone, so it also holds for one that was edited or shrunk. In doubt, nothing is
-//! required. Next: `lasting_faults` generates such periods, and `contract` checks them.
+//! This follows from the scenario and the committed memberships, so it also holds for a scenario that was edited or
+//! shrunk. In doubt, nothing is required. Next: `lasting_faults` generates such periods, and `contract` checks them.
 
 use super::cuts::{Endpoint, links_cut_by};
 use super::{Fault, IoKind, LatencyDistribution, LeaderFault, Scenario};
+use engine::ids::NodeId;
+use engine::raft::Membership;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// A disk whose operations take longer than this counts as hanging.
 const SLOW_IO_MS_MAX: u64 = 2_000;
+/// The most random loss and disk stalls beside which progress is required.
+pub(super) const LOSS_PPM_MAX: u32 = 50_000;
+pub(super) const STALL_PPM_MAX: u32 = 20_000;
 /// With a smaller cache, each new entry is read from disk for each node, so slow reads multiply the latency of writes.
 pub(super) const LOG_CACHE_BYTES_MIN: usize = 2_000;
 /// The time that nodes and clients need to notice a dead connection, and to reconnect.
@@ -65,8 +70,9 @@ struct Conditions<'a> {
     expiring: Vec<(u64, &'a Fault)>,
     /// Whether a fault has struck whose effect is not followed here.
     is_unknown: bool,
-    /// Whether a clock has been wrong, so that a lease may end early.
-    has_wrong_time: bool,
+    /// Whether only a read can make a lease run out: there is no random loss or stall, no node outside the cluster, and
+    /// no clock has been wrong.
+    is_reliable: bool,
     /// When a fault other than of reads last ended, or was repaired.
     changed_ms: u64,
 }
@@ -79,7 +85,7 @@ impl Scenario {
         let round_trip_ms = self.network.latency_us_max / 500;
         RECONNECT_MS
             + 20 * (self.engine.election_timeout_ms + round_trip_ms + write_ms)
-            + 10 * read_ms
+            + 10 * (read_ms + self.stall_ms())
             + 8 * self.workload.request_timeout_ms
     }
 
@@ -89,6 +95,10 @@ impl Scenario {
         // Half a second of a load fills a segment this small, and the next one takes two more syncs.
         let syncs = if write_ms >= 500 && self.engine.segment_bytes_max <= 4_096 { 3 } else { 1 };
         2_000 + 4 * syncs * write_ms + 2 * read_ms
+    }
+
+    const fn stall_ms(&self) -> u64 {
+        if self.disk.stall_ppm > 0 { self.disk.stall_us_max / 1_000 } else { 0 }
     }
 
     /// How long a synced write and a read take on the slowest disks that do not hang.
@@ -108,19 +118,21 @@ impl Scenario {
         )
     }
 
-    /// Whether the latency of messages and disks has a bound, and the membership is fixed.
+    /// Whether the latency of messages and disks has a bound, apart from moderate random loss and stalls.
     fn has_bounded_latency(&self) -> bool {
         let network = &self.network;
         let is_slow_read = |fault: &Fault| {
             matches!(fault, Fault::SlowIo { io: IoKind::Read, delay_ms: ..=SLOW_IO_MS_MAX, .. })
         };
-        (network.loss_ppm, network.straggler_ppm, self.disk.stall_ppm) == (0, 0, 0)
+        network.loss_ppm <= LOSS_PPM_MAX
+            && network.straggler_ppm == 0
+            && self.disk.stall_ppm <= STALL_PPM_MAX
+            && self.stall_ms() <= SLOW_IO_MS_MAX
             && network.shape == LatencyDistribution::Uniform
             && network.latency_us_max / 100 <= self.engine.election_timeout_ms
             && network.poor_links.is_empty()
             && !self.streams.are_rough()
             && !self.performance_model().is_enabled()
-            && (self.spares, self.admin.pause_ms) == (0, 0)
             && (self.engine.log_cache_bytes_max >= LOG_CACHE_BYTES_MIN
                 || !self.faults.iter().any(|it| is_slow_read(&it.fault)))
             && self.tape.is_none()
@@ -129,6 +141,14 @@ impl Scenario {
 
     /// The periods of the fault phase that are long enough for a checker to require something of them.
     pub(crate) fn steady_periods(&self) -> Vec<SteadyPeriod> {
+        self.steady_periods_under(&[])
+    }
+
+    /// The same for a cluster that was seen to commit these memberships at these times.
+    pub(crate) fn steady_periods_under(
+        &self,
+        memberships: &[(u64, Membership)],
+    ) -> Vec<SteadyPeriod> {
         if !self.runs(super::WorkloadKind::Liveness) || !self.has_bounded_latency() {
             return Vec::new();
         }
@@ -137,12 +157,28 @@ impl Scenario {
             changes.entry(timed.at_ms).or_default().push(&timed.fault);
             changes.entry(timed.at_ms.saturating_add(duration_ms(&timed.fault))).or_default();
         }
+        // The operator's last change has had the time to be committed or replaced by then.
+        let settled_ms = match self.admin.pause_ms {
+            0 => 0,
+            _ => self.admin.until_ms.map_or(u64::MAX, |it| it.saturating_add(RECOVERY_MS)),
+        };
+        changes.entry(settled_ms).or_default();
         changes.retain(|at_ms, _| *at_ms < self.faults_ms);
         changes.insert(self.faults_ms, Vec::new());
 
-        let (mut conditions, mut periods, mut from_ms) = (Conditions::default(), Vec::new(), 0);
+        let founding = Membership::new((1..=self.nodes).map(NodeId).collect());
+        let is_reliable = (self.network.loss_ppm, self.disk.stall_ppm) == (0, 0)
+            && (self.spares, self.admin.pause_ms) == (0, 0);
+        let mut conditions = Conditions { is_reliable, ..Conditions::default() };
+        let (mut periods, mut from_ms, machines) = (Vec::new(), 0, self.machines());
         for (at_ms, faults) in changes {
-            let period = conditions.period(from_ms..at_ms, self.nodes);
+            // A membership takes effect before it is committed, so all later ones count too.
+            let (earlier, later) =
+                memberships.split_at(memberships.partition_point(|it| it.0 < from_ms));
+            let current = earlier.last().map_or(&founding, |it| &it.1);
+            let possible = Vec::from_iter(later.iter().map(|it| &it.1).chain([current]));
+            let mut period = conditions.period(from_ms..at_ms, machines, &possible);
+            period.has_majority &= from_ms >= settled_ms;
             if period.is_complete && at_ms - from_ms >= RECOVERY_MS {
                 conditions.recovering.clear();
             }
@@ -151,8 +187,8 @@ impl Scenario {
             {
                 periods.push(period);
             }
-            faults.into_iter().for_each(|fault| conditions.apply(at_ms, fault, self.nodes));
-            conditions.expire(at_ms, self.nodes);
+            faults.into_iter().for_each(|fault| conditions.apply(at_ms, fault, machines));
+            conditions.expire(at_ms, machines);
             from_ms = at_ms;
         }
         periods
@@ -173,7 +209,7 @@ const fn duration_ms(fault: &Fault) -> u64 {
 impl<'a> Conditions<'a> {
     fn apply(&mut self, at_ms: u64, fault: &'a Fault, nodes: u64) {
         self.expiring.push((at_ms.saturating_add(duration_ms(fault)), fault));
-        self.has_wrong_time |= fault.is_clock_fault();
+        self.is_reliable &= !fault.is_clock_fault();
         match *fault {
             Fault::Partition { .. }
             | Fault::OneWay { .. }
@@ -248,7 +284,7 @@ impl<'a> Conditions<'a> {
         self.recovering.insert(node);
     }
 
-    fn period(&self, span_ms: Range<u64>, nodes: u64) -> SteadyPeriod {
+    fn period(&self, span_ms: Range<u64>, nodes: u64, memberships: &[&Membership]) -> SteadyPeriod {
         let mut faulty = BTreeSet::from_iter(self.impaired.iter().map(|(node, _)| *node));
         let (mut unreadable, mut struck_leaders, mut are_writes_slow) = (BTreeSet::new(), 0, false);
         for (_, fault) in &self.expiring {
@@ -267,20 +303,27 @@ impl<'a> Conditions<'a> {
             is_known && faulty.is_empty() && self.cuts.is_empty() && struck_leaders == 0;
         faulty.extend(unreadable);
         faulty.extend(self.recovering.iter().filter(|_| !is_complete));
-        let has_majority =
-            is_known && self.largest_healthy_group(nodes, &faulty) > nodes / 2 + struck_leaders;
+        let is_quorum = |group: Vec<u64>| {
+            let sets = memberships.iter().flat_map(|it| [it.incoming(), it.outgoing()]);
+            sets.filter(|voters| !voters.is_empty()).all(|voters| {
+                let healthy = voters.iter().filter(|it| group.contains(&it.0)).count();
+                healthy > voters.len() / 2 + struck_leaders
+            })
+        };
+        let has_majority = is_known && self.healthy_groups(nodes, &faulty).any(is_quorum);
         let only_read_faults_since_ms =
-            (is_complete && !are_writes_slow && !self.has_wrong_time).then_some(self.changed_ms);
+            (is_complete && !are_writes_slow && self.is_reliable).then_some(self.changed_ms);
         SteadyPeriod { span_ms, has_majority, is_complete, only_read_faults_since_ms }
     }
 
-    /// The most nodes without a fault that all reach each other, or 0 if the clients may not reach the leader.
-    fn largest_healthy_group(&self, nodes: u64, faulty: &BTreeSet<u64>) -> u64 {
+    /// The sets of nodes without a fault that all reach each other, and whose leader the clients reach.
+    fn healthy_groups(&self, nodes: u64, faulty: &BTreeSet<u64>) -> impl Iterator<Item = Vec<u64>> {
         let is_cut = |from, to| self.cuts.contains(&(Endpoint::Node(from), to));
-        let has_clients = |node| !is_cut(node, Endpoint::Client(0));
-        let groups = (0..1_u32 << nodes)
-            .map(|bits| Vec::from_iter((1..=nodes).filter(|node| bits >> (node - 1) & 1 == 1)));
-        let healthy = groups.filter(|group| {
+        let has_clients = move |node| !is_cut(node, Endpoint::Client(0));
+        let groups = (0..1_u32 << nodes).map(move |bits| {
+            Vec::from_iter((1..=nodes).filter(|node| bits >> (node - 1) & 1 == 1))
+        });
+        groups.filter(move |group| {
             group.iter().all(|&node| {
                 // Followers do not forward requests, so clients must reach every node that this one can follow.
                 let may_follow = |other| !is_cut(other, Endpoint::Node(node));
@@ -288,8 +331,7 @@ impl<'a> Conditions<'a> {
                     && group.iter().all(|other| may_follow(*other))
                     && (1..=nodes).all(|other| has_clients(other) || !may_follow(other))
             })
-        });
-        healthy.map(|group| group.len() as u64).max().unwrap_or(0)
+        })
     }
 }
 
@@ -333,6 +375,25 @@ mod tests {
         assert_eq!(periods(&[(10, KILL), (20, MUTE)]), []);
         assert_eq!(periods(&[(10, KILL), (20, STRIKE)]), []);
         assert_eq!(periods(&[(10, "fault = 'hide_from_clients', node = 2")]), []);
+    }
+
+    #[test]
+    fn the_majority_is_one_of_each_membership_that_may_be_in_force() {
+        let text = "seed = 1\nworkloads = ['liveness']\nnodes = 3\nspares = 1\nfaults_ms = 100000\nhealing_ms = 1\n\
+             workload.request_timeout_ms = 3000\nadmin = { pause_ms = 50, until_ms = 1000 }\n\
+             faults = [{ at_ms = 10, fault = 'mute', node = 1 }]";
+        let scenario = Scenario::parse(text).expect("a scenario");
+        let starts = |memberships: &[(u64, Membership)]| {
+            let periods = scenario.steady_periods_under(memberships);
+            Vec::from_iter(periods.iter().map(|it| it.span_ms.start))
+        };
+        let voters = |ids: &[u64]| Vec::from_iter(ids.iter().copied().map(NodeId));
+        let joint = Membership::joint(voters(&[2, 4]), voters(&[1, 2]));
+        let left = Membership::new(voters(&[2, 4]));
+        assert_eq!(starts(&[]), [4_000]);
+        assert_eq!(starts(&[(500, joint.clone()), (900, left.clone())]), [4_000]);
+        assert!(starts(&[(500, joint.clone()), (100_100, left)]).is_empty());
+        assert!(starts(&[(100_100, joint)]).is_empty());
     }
 
     #[test]

@@ -307,7 +307,11 @@ async fn housekeeping(user: &User<'_>) {
                     .await;
             } else {
                 let removed = user.act("inbox", Action::RemoveAt { id, position }).await;
-                user.record("inbox", removed.reach(), Fact::Discarded(Some(it.item)));
+                if removed.unknown > 0 {
+                    user.record("inbox", removed.reach(), Fact::Discarded(Some(it.item)));
+                } else if removed.is_done() {
+                    user.record("inbox", removed.span, Fact::Removed(it.item));
+                }
             }
         }
         let settings =
@@ -327,6 +331,7 @@ async fn housekeeping(user: &User<'_>) {
     // The reader's copies share their bodies with all that is removed here.
     on_topic(TopicAction::Unsubscribe { id: scratch, target: Target::Queue("scratch".into()) })
         .await;
+    user.inspect("scratch").await;
     user.record(
         "scratch",
         user.act("scratch", Action::Delete).await.reach(),

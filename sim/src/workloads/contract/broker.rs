@@ -27,6 +27,14 @@ pub(crate) trait Broker {
     fn fences_changes(&self) -> bool {
         true
     }
+    /// Whether the cluster has reached feature level 11, and so checks what a command consents to destroy.
+    fn has_level_11(&self) -> bool {
+        true
+    }
+    /// Whether messages are released if the response to their receive cannot be sent, as by the gateway.
+    fn releases_unseen_leases(&self) -> bool {
+        false
+    }
     /// Makes one attempt.
     fn call<'a>(&'a self, request: &'a Request) -> Task<'a, Answer>;
 }

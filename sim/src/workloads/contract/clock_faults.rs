@@ -1,13 +1,29 @@
 //! How far, and for how long, the faults of a scenario can put the cluster's clock off. Next: `checker::clocks`.
 
-use super::Span;
 use super::checker::clocks::ClockError;
+use super::{Restore, Span};
 use crate::scenario::{Fault, LogTimeRemedy, Scenario};
+use crate::worlds::lockstep::time_servers::TimeServers;
 
 /// How long a leader may serve without knowing the time, and the members need to forget a wrong one.
 const SETTLING_MS: u64 = 30_000;
 /// Slewing takes this many times as long as the error.
 const SLEW_FACTOR: u64 = 8;
+
+/// Until then log time runs without a break: no node has stopped or stalled, and the time sources are right.
+pub(super) fn steady_until_ms(scenario: &Scenario) -> u64 {
+    if !TimeServers::of_scenario(scenario).is_majority_correct() {
+        return 0;
+    }
+    scenario.first_machine_fault_ms().unwrap_or(u64::MAX)
+}
+
+/// Log time jumps, and the operator may let times to live begin anew.
+pub(super) const fn error_of_restore(restore: Restore) -> ClockError {
+    // The node needs a moment to elect itself, and to apply the decision.
+    let span = Span { from: restore.at_ms, to: restore.resumed_ms + 1_000 };
+    ClockError { span, early_ms: restore.late_ms, late_ms: u64::MAX, is_gradual: false }
+}
 
 pub(super) fn errors(scenario: &Scenario) -> Vec<ClockError> {
     let lag_ms = scenario.log_time_lag_ms();

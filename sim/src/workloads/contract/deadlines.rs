@@ -28,8 +28,8 @@ async fn dates(user: &User<'_>, queue: Name) {
         let (item, date) = (user.new_item(queue), user.utc_ms() + DATE_AHEAD_MS);
         let mut it = put(item, item.number);
         it.options.deliver_at_millis = Some(date);
-        dates.insert(item.number, date);
-        user.act(queue, Action::Send(vec![(it.message, it.options)])).await;
+        let reply = user.act(queue, Action::Send(vec![(it.message, it.options)])).await;
+        dates.insert(item.number, (reply.span, date));
         user.pause(700).await;
     }
     let (all, timeline) = loop {
@@ -43,9 +43,9 @@ async fn dates(user: &User<'_>, queue: Name) {
         user.pause(400).await;
     };
     for it in all {
-        let sent_ms = dates[&super::broker::item_of(&it.message)];
+        let (sent, sent_ms) = dates[&super::broker::item_of(&it.message)];
         let stored_ms = it.due.map(|due| timeline.utc(due).millis());
-        user.declare(queue, Fact::Dated { sent_ms, stored_ms });
+        user.record(queue, sent, Fact::Dated { sent_ms, stored_ms });
     }
 }
 

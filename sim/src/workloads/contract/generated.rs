@@ -66,6 +66,21 @@ enum Feature {
     Isolation,
 }
 
+/// Each of these features does little without one of the others. A feature comes before those that it needs.
+const NEEDS: [(Feature, &[Feature]); 8] = {
+    use Feature::*;
+    [
+        (Redrives, &[DeadLetters]),
+        (DeadLetters, &[Failures]),
+        (MaxDeliveries, &[Failures]),
+        (Backoff, &[Failures]),
+        (ExpiryQueue, &[TimesToLive, MaxAge]),
+        (Isolation, &[Rejection, Quota]),
+        (Rejection, &[MaxMessages, MaxBytes]),
+        (Restores, &[MaxMessages, MaxBytes, MaxAge, TimesToLive]),
+    ]
+};
+
 /// A main queue, and what belongs to it.
 struct Service {
     queue: Name,
@@ -80,6 +95,8 @@ struct Graph<'a> {
     user: &'a User<'a>,
     /// A bit for each [`Feature`].
     features: u32,
+    /// Whether each feature has what it needs, and all queues have size limits, so that they wait for each other.
+    is_congested: bool,
     topics: &'static [Name],
     services: Vec<Service>,
     /// Whether a pause with an unknown outcome may still take effect.
@@ -90,8 +107,13 @@ struct Graph<'a> {
 pub(super) async fn run(user: &User<'_>) {
     let odds = user.pick(&[2, 3, 3, 5]);
     let features = (0..u32::BITS).map(|bit| u32::from(user.one_in(odds)) << bit).sum();
+    let is_congested = matches!(user.seed % 7, 1 | 4);
     let (topics, services, may_be_paused, is_over) = Default::default();
-    let mut graph = Graph { user, features, topics, services, may_be_paused, is_over };
+    let mut graph =
+        Graph { user, features, is_congested, topics, services, may_be_paused, is_over };
+    if is_congested {
+        graph.congest();
+    }
     if graph.has(Feature::Topics) || graph.has(Feature::Replays) || graph.has(Feature::CopyDelay) {
         graph.topics = &TOPICS[..user.pick(&[1, 2])];
     }
@@ -114,6 +136,10 @@ pub(super) async fn run(user: &User<'_>) {
     }
     join_all(tasks).await;
     for it in &graph.services {
+        if user.uses_level_10 && graph.has(Feature::LongDelays) {
+            let serving = it.consumed.iter().chain(&it.redrives).copied();
+            user.list_remaining(&Vec::from_iter([it.queue].into_iter().chain(serving))).await;
+        }
         for queue in it.consumed.iter().chain(&it.redrives).chain([&it.queue]) {
             user.list_dropped(queue).await;
         }
@@ -124,6 +150,19 @@ impl Graph<'_> {
     fn has(&self, feature: Feature) -> bool {
         self.features >> feature as u32 & 1 == 1
             && (self.user.uses_level_10 || (feature as u32) < Feature::Restores as u32)
+    }
+
+    fn congest(&mut self) {
+        self.features |= 1 << Feature::MaxMessages as u32;
+        for (feature, needed) in NEEDS {
+            if self.has(feature) && !needed.iter().any(|it| self.has(*it)) {
+                self.features |= 1 << self.user.pick(needed) as u32;
+            }
+        }
+        // These would rule out the redrives.
+        if self.has(Feature::Redrives) {
+            self.features &= !(1 << Feature::IdleTimeout as u32 | 1 << Feature::LargeBodies as u32);
+        }
     }
 
     /// Isolation matters only to a queue that can be full.
@@ -169,7 +208,7 @@ impl Graph<'_> {
         consumed.extend(settings.retention.dead_letter.as_ref().map(|_| dead));
         for &name in &consumed {
             let mut it = QueueSettings::default();
-            if user.one_in(3) {
+            if self.is_congested || user.one_in(3) {
                 self.draw_limits(&mut it);
             }
             it.abandon_after_millis = self.draw(Feature::IdleTimeout, &[2_000, 4_000]);

@@ -13,11 +13,13 @@ mod deadlines;
 mod generated;
 #[cfg(any(feature = "sim", feature = "processes"))]
 pub mod native;
+mod observations;
 mod schedules;
 mod tick_checker;
 mod user;
 
 pub use checker::facts::{Scrutiny, Span};
+pub(crate) use observations::Observations;
 
 use crate::scenario::{Scenario, WorkloadKind};
 use applications::CANARY;
@@ -52,7 +54,22 @@ pub struct Workload {
 
 /// What the users of a run did and were told.
 #[derive(Debug)]
-pub struct History(Vec<Event>);
+pub struct History {
+    events: Vec<Event>,
+    /// For how long a receive without an answer holds its messages at least.
+    unseen_lease_ms: u64,
+}
+
+/// The applications go on with a restored backup.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Restore {
+    /// The last time that the backup reflects.
+    pub(crate) at_ms: u64,
+    /// The time until the restore, which the users' clocks skip.
+    pub(crate) late_ms: u64,
+    /// When the operator resumes expiry.
+    pub(crate) resumed_ms: u64,
+}
 
 impl Workload {
     /// The applications of a scenario.
@@ -86,7 +103,8 @@ impl Workload {
             self.applications.iter().map(|it| applications::run(*it, &user, self.batch)).collect(),
         )
         .await;
-        History(events.take())
+        let unseen_lease_ms = if broker.releases_unseen_leases() { 0 } else { self.lease_ms };
+        History { events: events.take(), unseen_lease_ms }
     }
 }
 
@@ -96,7 +114,7 @@ impl History {
     /// # Errors
     /// The first broken promise.
     pub fn check(&self, outages: &[Span]) -> Result<u64, String> {
-        checker::check(&self.0, Conditions { outages, ..Conditions::default() })
+        checker::check(&self.events, Conditions { outages, ..Conditions::default() })
             .map(|it| it.acknowledged)
     }
 
@@ -104,10 +122,37 @@ impl History {
     pub(crate) fn check_in(
         mut self,
         scenario: &Scenario,
+        observations: &Observations,
         expects_leap_second: bool,
+        restore: Option<Restore>,
     ) -> Result<Scrutiny, String> {
+        let mut errors = clock_faults::errors(scenario);
+        errors.extend(restore.map(clock_faults::error_of_restore));
+        if restore.is_none() {
+            self.require_progress(scenario, observations);
+        }
+        // The faults after a backup do not reach the restored node.
+        let end_ms = restore.map_or(u64::MAX, |it| it.at_ms);
+        let outages = scenario.outages_ms().filter(|(from, _)| *from < end_ms);
+        let outages = outages.map(|(from, to)| Span { from, to: to.min(end_ms) });
+        let conditions = Conditions {
+            outages: &Vec::from_iter(outages),
+            may_stall_unseen: scenario.may_delay_reads(),
+            clocks: ClockErrors(&errors),
+            expects_leap_second,
+            steady_until_ms: match expects_leap_second {
+                true => 0,
+                false => clock_faults::steady_until_ms(scenario).min(end_ms),
+            },
+            level_11_from_ms: observations.level_11_from_ms,
+            unseen_lease_ms: self.unseen_lease_ms,
+        };
+        checker::check(&self.events, conditions)
+    }
+
+    fn require_progress(&mut self, scenario: &Scenario, observations: &Observations) {
         let limit_ms = scenario.progress_limit_ms();
-        for period in scenario.steady_periods() {
+        for period in scenario.steady_periods_under(&observations.memberships) {
             let facts = [
                 (period.reliable_span_ms(), Fact::Reliable),
                 (
@@ -115,7 +160,7 @@ impl History {
                     Fact::Available { limit_ms, has_all_nodes: period.is_complete },
                 ),
             ];
-            self.0.extend(facts.into_iter().filter_map(|(span, fact)| {
+            self.events.extend(facts.into_iter().filter_map(|(span, fact)| {
                 Some(Event {
                     queue: CANARY,
                     span: span.map(|it| Span { from: it.start, to: it.end })?,
@@ -123,13 +168,5 @@ impl History {
                 })
             }));
         }
-        let outages = &Vec::from_iter(scenario.outages_ms().map(|(from, to)| Span { from, to }));
-        let may_stall_unseen = scenario.may_delay_reads();
-        let errors = clock_faults::errors(scenario);
-        let clocks = ClockErrors(&errors);
-        checker::check(
-            &self.0,
-            Conditions { outages, may_stall_unseen, clocks, expects_leap_second },
-        )
     }
 }

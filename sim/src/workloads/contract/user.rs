@@ -1,7 +1,7 @@
 //! The calls of an application. They retry as the manual advises, and write the history.
 
 use super::Workload;
-use super::broker::{Answer, Broker, Request, Task};
+use super::broker::{Answer, Broker, Request, Task, item_of};
 use super::checker::facts::{End, Event, Fact, Item, Limits, Name, Span};
 use crate::support::streams::Stream;
 use engine::hlc::Hlc;
@@ -28,6 +28,7 @@ pub(super) struct User<'a> {
     /// When a message of each receive was first settled, by the queue and the end of that receive.
     settled_ms: RefCell<BTreeMap<(Name, u64), u64>>,
     uses_dates: bool,
+    pub(super) seed: u64,
     until_ms: u64,
     quiet_from_ms: u64,
     pub(super) uses_level_9: bool,
@@ -114,6 +115,7 @@ pub(super) fn limits_of(it: &QueueSettings) -> Limits {
         has_dead_letter_queue: it.retention.dead_letter.is_some(),
         has_expiry_queue: it.expired_to.is_some(),
         is_grouped: it.grouped,
+        is_paused: it.paused,
     }
 }
 
@@ -139,6 +141,7 @@ impl<'a> User<'a> {
             numbers: Cell::new(1),
             settled_ms: RefCell::default(),
             uses_dates: uses_level_9 && !has_wrong_clocks,
+            seed,
             until_ms,
             quiet_from_ms,
             uses_level_10,
@@ -223,14 +226,29 @@ impl<'a> User<'a> {
         self.call(Request::Queue(queue, action))
     }
 
+    /// Records what a destructive command is about to find.
+    pub(super) async fn inspect(&self, queue: Name) {
+        if self.uses_level_10
+            && let Reply { answer: Answer::Listed(all), span, .. } =
+                self.attempt(&Request::Browse(queue)).await
+        {
+            let items = all.iter().map(|it| item_of(&it.message)).collect();
+            self.record(queue, span, Fact::Inspected(items));
+        }
+    }
+
     /// Performs commands that destroy messages of a queue. However late one of their attempts arrives, they explain no
     /// loss of a message that was sent after the last answer.
     pub(super) async fn destroy(&self, queue: Name, commands: &[Request]) {
+        self.inspect(queue).await;
         let mut span = Span { from: self.now_ms(), to: 0 };
         for command in commands {
+            // At level 10 nothing refuses a late seek, since a seek does not change its topic's revision.
+            let may_repeat = !self.broker.has_level_11()
+                && matches!(command, Request::Topic(_, TopicAction::Seek { .. }));
             let reply = self.call(command.clone()).await;
             let reach = if self.broker.fences_changes() { reply.span } else { reply.reach() };
-            span.to = span.to.max(reach.to);
+            span.to = span.to.max(if may_repeat { u64::MAX } else { reach.to });
         }
         self.record(queue, span, Fact::Discarded(None));
     }
@@ -369,6 +387,9 @@ impl<'a> User<'a> {
         if matches!(reply.answer, Answer::Received(_) | Answer::Refused | Answer::Unknown) {
             self.record(queue, reply.reach(), Fact::Polled { max });
         }
+        if reply.answer == Answer::Received(Vec::new()) {
+            self.record(queue, reply.span, Fact::FoundEmpty);
+        }
         match reply.answer {
             Answer::Received(all) if !all.is_empty() => all
                 .into_iter()
@@ -433,6 +454,17 @@ impl<'a> User<'a> {
             self.record(queue, span, Fact::Balanced { entered, held, removed, evicted });
         }
         (entered, held)
+    }
+
+    /// Records what the first of these queues and the others, which serve it, still hold.
+    pub(super) async fn list_remaining(&self, queues: &[Name]) {
+        let mut items = Vec::new();
+        for queue in queues {
+            if let Answer::Listed(all) = self.call(Request::Browse(queue)).await.answer {
+                items.extend(all.iter().map(|it| item_of(&it.message)));
+            }
+        }
+        self.declare(queues[0], Fact::Remaining(items));
     }
 
     /// Records what a queue keeps as dropped, and then how many dropped messages the cluster has discarded.

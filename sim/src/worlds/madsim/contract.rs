@@ -4,12 +4,13 @@ use super::app::{Cluster, Simulation};
 use crate::checkers::outcome::Outcome;
 use crate::scenario::Scenario;
 use crate::trace::Trace;
-use crate::workloads::contract::Workload;
 use crate::workloads::contract::broker::{Answer, Broker, Request, Task};
 use crate::workloads::contract::native::Native;
+use crate::workloads::contract::{Observations, Workload};
 use crate::worlds::lockstep::clock::EPOCH_US;
 use madsim::task::spawn_local;
 use madsim::time::Instant;
+use std::cell::RefCell;
 use std::time::Duration;
 
 /// Puts another interface in front of the client library.
@@ -31,11 +32,10 @@ pub(super) fn run(scenario: &Scenario, gateway: Option<Gateway>, trace: Trace) -
                 Some(gateway) => gateway(native, cluster.clone()),
                 None => Box::new(native),
             };
-            Workload::of(&scenario)
-                .run(&Traced { broker, cluster })
-                .await
-                .check_in(&scenario, false)
-                .map(drop)
+            let observations = Observations::new(&scenario, gateway.is_some()).into();
+            let broker = Traced { broker, cluster, observations };
+            let history = Workload::of(&scenario).run(&broker).await;
+            history.check_in(&scenario, &broker.observations.borrow(), false, None).map(drop)
         });
         applications.await.expect("a panic ends the run")
     })
@@ -44,6 +44,7 @@ pub(super) fn run(scenario: &Scenario, gateway: Option<Gateway>, trace: Trace) -
 struct Traced {
     broker: Box<dyn Broker>,
     cluster: Cluster,
+    observations: RefCell<Observations>,
 }
 
 impl Broker for Traced {
@@ -59,11 +60,21 @@ impl Broker for Traced {
         self.broker.sleep(millis)
     }
 
+    fn has_level_11(&self) -> bool {
+        self.observations.borrow().has_level_11()
+    }
+
+    fn releases_unseen_leases(&self) -> bool {
+        self.broker.releases_unseen_leases()
+    }
+
     fn call<'a>(&'a self, request: &'a Request) -> Task<'a, Answer> {
         Box::pin(async move {
             let (asked_ms, call) = (self.now_ms(), self.broker.call(request));
             let answer = self.cluster.shared.cancellable(call).await.unwrap_or(Answer::Unknown);
             self.cluster.note("user", &format!("{request}, requested at {asked_ms} ms: {answer}"));
+            let now_ms = self.now_ms();
+            self.observations.borrow_mut().update(now_ms, &self.cluster.shared.lock().committed);
             answer
         })
     }

@@ -1,7 +1,7 @@
 //! The rules on deadlines that no delivery shows.
 
 use super::facts::Fact;
-use super::queue::{Arrival, CLOCK_ERROR_MS, Queue};
+use super::queue::{Arrival, Queue};
 
 /// No stall fits between two sends that are both answered within this time.
 const PROMPT_MS: u64 = 500;
@@ -9,8 +9,12 @@ const PROMPT_MS: u64 = 500;
 impl Queue<'_> {
     /// A date stays as it was sent. Only a wrong clock can make a far one due.
     pub(super) fn check_dates(&self) -> Result<(), String> {
-        for (_, fact) in self.facts_of(self.name) {
+        for (sent, fact) in self.facts_of(self.name) {
+            // At level 10, a correction of the clock moves dates.
+            let may_move =
+                self.conditions.may_be_at_level_10(sent.from) && !self.conditions.clocks.is_empty();
             if let Fact::Dated { sent_ms, stored_ms } = *fact
+                && !may_move
                 && stored_ms.map_or(self.conditions.clocks.is_empty(), |it| it != sent_ms)
             {
                 return Err(format!("moved: the date {sent_ms} has become {stored_ms:?}"));
@@ -39,7 +43,9 @@ impl Queue<'_> {
         for (counted, fact) in self.facts_of(self.name) {
             let Fact::Counted { held, .. } = *fact else { continue };
             let may_stay = sends.iter().filter(|it| {
-                let due = it.to.saturating_add(age_ms + CLOCK_ERROR_MS);
+                let due = it.to.saturating_add(age_ms + self.conditions.tolerance_ms(counted.to));
+                // At level 10, each outage begins the grace period anew.
+                let due = due.max(self.conditions.level_11_from_ms);
                 it.from <= counted.to && uptime_ms(due, counted.from) <= age_ms
             });
             let max = may_stay.count() as u64;

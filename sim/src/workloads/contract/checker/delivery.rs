@@ -1,16 +1,17 @@
 //! The rules on deliveries: how many, when, and to how many consumers at a time.
 
-use super::clocks::ClockErrors;
-use super::facts::{End, Fact, Span};
-use super::queue::{Arrival, CLOCK_ERROR_MS, Delivery, Queue, Send};
+use super::facts::{Conditions, End, Fact, Span};
+use super::queue::{Arrival, Delivery, Queue, Send};
+
+/// A longer jump of the clock suspends expiry.
+const JUMP_MS_MAX: u64 = 900_000;
 
 impl Delivery {
     /// Whether both consumers certainly had their leases at one time.
-    pub(super) fn overlaps(&self, other: &Self, clocks: ClockErrors<'_>) -> bool {
+    pub(super) fn overlaps(&self, other: &Self, conditions: &Conditions<'_>) -> bool {
         let held_until = |it: &Self| {
             let end = it.receive.from + it.lease_ms;
-            let early_ms = clocks.early_ms(it.receive.from, end).saturating_add(CLOCK_ERROR_MS);
-            end.saturating_sub(early_ms).min(it.settled_ms)
+            end.saturating_sub(conditions.early_ms(it.receive.from, end)).min(it.settled_ms)
         };
         self.receive.to.max(other.receive.to) < held_until(self).min(held_until(other))
     }
@@ -33,22 +34,31 @@ impl Queue<'_> {
                 "duplicated: acknowledged {acknowledged} times, of at most {copies_max} copies"
             ));
         }
-        let clocks = self.conditions.clocks;
+        let conditions = &self.conditions;
         // Moving a message to another queue clears its time to live.
         let ttl_ms = message.ttl_ms.filter(|_| {
             self.settings().all(|it| it.0 == self.name)
                 && !self.has(|it| matches!(it, Fact::Restores))
         });
-        let expires =
-            ttl_ms.map_or(u64::MAX, |ttl| stored_until.saturating_add(ttl + CLOCK_ERROR_MS));
+        let expires = ttl_ms.map_or(u64::MAX, |ttl| stored_until.saturating_add(ttl));
         for (at, it) in all.iter().enumerate() {
-            let early_ms = clocks.early_ms(sent.from, it.receive.to).saturating_add(CLOCK_ERROR_MS);
-            let expires = expires.saturating_add(clocks.late_ms(sent.from, it.receive.to));
+            let early_ms = conditions.early_ms(sent.from, it.receive.to);
+            let late_ms = conditions.clocks.late_ms(sent.from, it.receive.to);
+            // At level 10, expired messages are delivered while expiry is suspended.
+            let expires =
+                match conditions.may_be_at_level_10(it.receive.from) && early_ms > JUMP_MS_MAX {
+                    true => u64::MAX,
+                    false => expires
+                        .saturating_add(late_ms)
+                        .saturating_add(conditions.tolerance_ms(it.receive.to)),
+                };
             if it.receive.to.saturating_add(early_ms) < sent.from + message.delay_ms {
                 return Err(format!("early: delivered at {} ms", it.receive.to));
             } else if it.receive.from > expires && !self.may_lag_behind(expires, it.receive.from) {
                 return Err(format!("expired: delivered at {} ms", it.receive.from));
-            } else if copies_max == 1 && all[..at].iter().any(|other| other.overlaps(it, clocks)) {
+            } else if copies_max == 1
+                && all[..at].iter().any(|other| other.overlaps(it, conditions))
+            {
                 return Err(format!("shared: leased to two consumers at {} ms", it.receive.to));
             }
         }

@@ -22,6 +22,7 @@ pub(crate) struct Limits {
     pub(crate) has_dead_letter_queue: bool,
     pub(crate) has_expiry_queue: bool,
     pub(crate) is_grouped: bool,
+    pub(crate) is_paused: bool,
 }
 
 /// A message. Its number is unique in the run; with a subject, `to` is a topic.
@@ -100,6 +101,14 @@ pub(crate) enum Fact {
     Polled {
         max: u32,
     },
+    /// The queue had nothing for that receive.
+    FoundEmpty,
+    /// Just before a destructive command, the queue holds exactly these items.
+    Inspected(Vec<u64>),
+    /// A command has found this message, and removed it.
+    Removed(u64),
+    /// At the end, the queue and those that serve it still hold exactly these items.
+    Remaining(Vec<u64>),
     /// A majority of the nodes is healthy, so the queue must never go for longer than this without a confirmed send, or
     /// without a delivery. A new cluster may need all its nodes before the queue can be created.
     Available {
@@ -132,7 +141,8 @@ pub(crate) enum Fact {
     Listed {
         discards: u64,
     },
-    /// The date with which a message was sent, and the one that it has at the end unless it is due.
+    /// The date with which a message was sent, and the one that it has at the end unless it is due. The span is that of
+    /// the send.
     Dated {
         sent_ms: u64,
         stored_ms: Option<u64>,
@@ -171,9 +181,33 @@ pub(crate) struct Conditions<'a> {
     pub(crate) clocks: super::clocks::ClockErrors<'a>,
     /// Time is then known only to a second, so after an outage log time may be that far behind.
     pub(crate) expects_leap_second: bool,
+    /// Until then log time has run without a break.
+    pub(crate) steady_until_ms: u64,
+    /// Before that time the cluster may have been at feature level 10.
+    pub(crate) level_11_from_ms: u64,
+    /// For how long a receive without an answer holds its messages at least.
+    pub(crate) unseen_lease_ms: u64,
 }
 
-/// For how many messages of a run each rule could have failed. A copy in each queue counts as a message.
+impl Conditions<'_> {
+    /// How far the cluster's clock may be from the users', up to this time.
+    pub(super) const fn tolerance_ms(&self, at_ms: u64) -> u64 {
+        // Healthy clocks are within 100 ms of true time, on either side. After a break, log time may also begin at the
+        // far end of their error bound.
+        if at_ms < self.steady_until_ms { 200 } else { 500 }
+    }
+
+    /// How early a deadline may come that runs between these times.
+    pub(super) fn early_ms(&self, from: u64, to: u64) -> u64 {
+        self.clocks.early_ms(from, to).saturating_add(self.tolerance_ms(to))
+    }
+
+    pub(super) const fn may_be_at_level_10(&self, at_ms: u64) -> bool {
+        at_ms < self.level_11_from_ms
+    }
+}
+
+/// For how many messages or runs each rule could have failed. A copy in each queue counts as a message.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
 pub struct Scrutiny {
     /// Messages that had to arrive.
@@ -186,6 +220,15 @@ pub struct Scrutiny {
     pub delivered: u64,
     /// Those of them that no later one was allowed to overtake.
     pub ordered: u64,
+    /// Runs whose applications have also finished on a restored backup.
+    #[serde(default)]
+    pub restored: u64,
+    /// Runs in which a fault lasted for longer than a healthy quorum may go without a commit.
+    #[serde(default)]
+    pub progress_required: u64,
+    /// Those of them in which that was a fault of a voter or its links, and not just random losses and stalls.
+    #[serde(default)]
+    pub progress_required_of_a_part: u64,
 }
 
 impl core::ops::AddAssign for Scrutiny {
@@ -195,5 +238,8 @@ impl core::ops::AddAssign for Scrutiny {
         self.may_be_lost += other.may_be_lost;
         self.delivered += other.delivered;
         self.ordered += other.ordered;
+        self.restored += other.restored;
+        self.progress_required += other.progress_required;
+        self.progress_required_of_a_part += other.progress_required_of_a_part;
     }
 }

@@ -1,7 +1,7 @@
 //! The rules on messages that have gone, or have become dead letters.
 
-use super::facts::{End, Fact, Item, Limits, Name};
-use super::queue::{Arrival, CLOCK_ERROR_MS, Queue, Send};
+use super::facts::{End, Fact, Item, Limits, Name, Span};
+use super::queue::{Arrival, Queue, Send};
 
 /// A message with a longer delay is not due within a run.
 const RUN_MS_MAX: u64 = 86_400_000;
@@ -13,6 +13,7 @@ impl Queue<'_> {
     pub(super) fn is_owed(&self, arrival: &Arrival, all: &[Arrival]) -> bool {
         let send = &arrival.send;
         self.is_due(arrival, all)
+            && !self.is_accounted_for(send, all)
             && !self.may_expire(send)
             && !self.may_have_failed_for_good(&send.message)
             && !self.may_be_removed_by_a_limit(send, all)
@@ -28,7 +29,7 @@ impl Queue<'_> {
             || self.may_be_evicted(send, all)
     }
 
-    /// Whether a message has arrived and become deliverable, and no command has removed it.
+    /// Whether a message has arrived, no command has removed it, and it has become deliverable or can be looked for.
     pub(super) fn is_due(&self, arrival: &Arrival, all: &[Arrival]) -> bool {
         let send = &arrival.send;
         let is_discarded = self.facts.iter().any(|(_, span, fact)| {
@@ -37,12 +38,52 @@ impl Queue<'_> {
                 // A message that was delivered afterwards has survived that command.
                 && (arrival.copies_max > 1
                     || self.deliveries_of(&send.message).iter().all(|it| it.receive.from <= span.to))
+                && !self.was_looked_for(arrival, span.from, all)
         });
+        let is_listed = self.has(|it| matches!(it, Fact::Remaining(_)));
         arrival.is_certain
-            && send.message.delay_ms < RUN_MS_MAX
             && !is_discarded
             && (!arrival.is_replayed || send.message.ttl_ms.is_none())
-            && !all.iter().any(|it| self.may_hold_up_its_group(&it.send, send))
+            && (is_listed || !self.may_outwait_the_run(send, all))
+    }
+
+    fn may_outwait_the_run(&self, send: &Send, all: &[Arrival]) -> bool {
+        send.message.delay_ms >= RUN_MS_MAX
+            || all.iter().any(|it| self.may_hold_up_its_group(&it.send, send))
+    }
+
+    /// Whether a message was seen where it has ended: in its queue at the end, or by a command that destroyed it.
+    fn is_accounted_for(&self, send: &Send, all: &[Arrival]) -> bool {
+        let number = &send.message.number;
+        self.has(|it| matches!(it, Fact::Inspected(items) if items.contains(number)))
+            || self.has(|it| matches!(it, Fact::Removed(item) if item == number))
+            || self.has(|it| matches!(it, Fact::Remaining(items) if items.contains(number)))
+                && self.may_outwait_the_run(send, all)
+    }
+
+    /// Whether a listing or an empty receive before `at_ms` would have shown this message, if it was still there.
+    fn was_looked_for(&self, arrival: &Arrival, at_ms: u64, all: &[Arrival]) -> bool {
+        let (send, message) = (&arrival.send, &arrival.send.message);
+        let would_show = |(span, fact): &(Span, &Fact)| {
+            let hides = |it: Limits| it.is_grouped || it.is_paused;
+            let is_available = || {
+                self.delay_ms(message) == 0
+                    && self.unanswered_receives().all(|(asked_ms, _)| span.to < asked_ms)
+                    && !self.settings().any(|it| it.1.from <= span.to && hides(it.2))
+            };
+            send.span.to < span.from
+                && span.to <= at_ms
+                && (matches!(fact, Fact::Inspected(_))
+                    || matches!(fact, Fact::FoundEmpty) && span.to < at_ms && is_available())
+        };
+        // A message that was dropped or moved is not shown, and the command may destroy it all the same.
+        self.facts_of(self.name).any(|it| would_show(&it))
+            && (arrival.copies_max, arrival.is_replayed, message.ttl_ms) == (1, false, None)
+            && !self.may_be_held_back(message)
+            && self.settings().all(|it| it.2.max_age_ms.is_none())
+            && self.deliveries_of(message).iter().all(|it| it.end == End::Acknowledged)
+            && self.failed_receives().count() < self.max_deliveries()
+            && !self.may_be_removed_by_a_limit(send, all)
     }
 
     fn may_miss(&self, message: &Item) -> bool {
@@ -69,12 +110,15 @@ impl Queue<'_> {
         let is_kept = |it: &Item| {
             self.has(|fact| matches!(*fact, Fact::Kept { item, padding } if (item, padding) == (it.number, it.padding)))
         };
-        // An abandoned queue loses its subscriptions.
-        let may_be_missed = |it: &Item| it.subject.is_some() && self.may_be_abandoned(self.name);
-        let due = all.iter().filter(|it| self.is_due(it, all)).map(|it| it.send.message);
-        let gone = Vec::from_iter(
-            due.filter(|it| !self.is_acknowledged(it) && !is_kept(it) && !may_be_missed(it)),
-        );
+        // An abandoned queue loses its subscriptions. At level 10, a copy that misses its queue is not kept.
+        let may_be_missed = |it: &Send| {
+            it.message.subject.is_some() && self.may_be_abandoned(self.name)
+                || self.may_miss(&it.message) && self.conditions.may_be_at_level_10(it.span.from)
+        };
+        let due = all.iter().filter(|it| self.is_due(it, all)).map(|it| &it.send);
+        let gone = due.filter(|it| !self.is_acknowledged(&it.message) && !is_kept(&it.message));
+        let gone = gone.filter(|it| !may_be_missed(it) && !self.is_accounted_for(it, all));
+        let gone = Vec::from_iter(gone.map(|it| it.message));
         if gone.len() as u64 <= discards {
             return Ok(());
         }
@@ -258,7 +302,10 @@ impl Queue<'_> {
         for (span, fact) in self.facts_of(self.name) {
             match *fact {
                 Fact::Ticking => {
-                    due += span.to.saturating_sub(span.from + 2 * CLOCK_ERROR_MS) / 1_000
+                    due += span
+                        .to
+                        .saturating_sub(span.from + 2 * self.conditions.tolerance_ms(span.to))
+                        / 1_000
                 }
                 Fact::Ticked(count) if count < due && self.conditions.clocks.is_empty() => {
                     return Err(format!(

@@ -4,7 +4,8 @@ use super::facts::{End, Fact, Item, Span};
 use super::queue::{Arrival, Delivery, Queue, Send};
 
 impl Queue<'_> {
-    /// First deliveries follow the order of the sends, within a priority or a group. A group has one consumer at a time.
+    /// First deliveries follow the order of the sends, within a priority or a group. A delay lets only those pass that are
+    /// due sooner, and none of a group. A group has one consumer at a time.
     /// Returns for how many messages it would have been a finding if a later one had overtaken them.
     pub(super) fn check_order(&self, arrivals: &[Arrival]) -> Result<u64, String> {
         let is_grouped = self.first_limits().is_grouped;
@@ -25,7 +26,7 @@ impl Queue<'_> {
             });
             for (Send { message: other, .. }, _, others) in later.clone().filter(|_| is_exclusive) {
                 let overlaps = |a: &Delivery, b: &Delivery| {
-                    a.receive != b.receive && a.overlaps(b, self.conditions.clocks)
+                    a.receive != b.receive && a.overlaps(b, &self.conditions)
                 };
                 if own.clone().any(|a| others.clone().any(|b| overlaps(a, b))) {
                     return Err(format!(
@@ -34,22 +35,27 @@ impl Queue<'_> {
                 }
             }
             let is_held_back = self.may_be_held_back(one);
-            let overtaking = later.filter(|(Send { message: other, span, .. }, ..)| {
-                older.span.to < span.from
+            let followers = later.filter(|(newer, ..)| {
+                let other = &newer.message;
+                older.span.to < newer.span.from
                     && (!is_held_back || (one.to, one.subject) == (other.to, other.subject))
+                    && (is_grouped || self.is_due_first(older, newer))
             });
-            let overtaking = overtaking.map(|(newer, it, _)| (it.receive.to, newer.message));
+            let is_comparable = self.delay_ms(one) == 0 || followers.clone().next().is_some();
+            let overtaking = followers.map(|(newer, it, _)| (it.receive.to, newer.message));
             let overtaking =
                 overtaking.filter(|it| it.0 < first.receive.from).min_by_key(|it| it.0);
             let until_ms = overtaking.map_or(first.receive.from, |it| it.0);
-            if !self.may_be_away(older, until_ms, arrivals) {
-                judged += u64::from(self.unseen_deliveries_max(until_ms) == 0);
-                overtaken.extend(overtaking.map(|(at_ms, other)| (at_ms, *one, other)));
+            if !is_comparable || self.may_be_away(older, until_ms, arrivals) {
+                continue;
             }
+            let may_be_taken = self.may_be_leased_unseen(older, until_ms, first);
+            judged += u64::from(!may_be_taken);
+            overtaken.extend(overtaking.map(|(at_ms, other)| (at_ms, *one, other, may_be_taken)));
         }
         overtaken.sort_by_key(|it| it.0);
-        for (earlier, (at_ms, one, other)) in overtaken.into_iter().enumerate() {
-            if earlier >= self.unseen_deliveries_max(at_ms) {
+        for (earlier, (at_ms, one, other, may_be_taken)) in overtaken.into_iter().enumerate() {
+            if !may_be_taken || earlier >= self.unseen_deliveries_max(at_ms) {
                 return Err(format!("reordered: {other:?} overtook {one:?} at {at_ms} ms"));
             }
         }
@@ -77,8 +83,39 @@ impl Queue<'_> {
         self.unanswered_receives().filter(|it| it.0 <= at_ms).map(|it| it.1).sum()
     }
 
+    /// Whether such a receive may have got a message by `at_ms`. Its lease would have had to end before `first`.
+    fn may_be_leased_unseen(&self, send: &Send, at_ms: u64, first: &Delivery) -> bool {
+        self.unanswered_receives().any(|(asked_ms, _)| {
+            let from = asked_ms.max(send.span.from);
+            asked_ms <= at_ms
+                && from + self.conditions.unseen_lease_ms
+                    <= self.log_time_max(from, first.receive.to)
+        })
+    }
+
+    /// Whether a message is available no later than a newer one. A date is on the sender's clock, and a delay on the
+    /// cluster's.
+    fn is_due_first(&self, older: &Send, newer: &Send) -> bool {
+        let [own_ms, other_ms] = [older, newer].map(|it| self.delay_ms(&it.message));
+        let is_relative = !older.message.is_dated && !newer.message.is_dated;
+        if own_ms == 0 {
+            return true;
+        } else if self.may_be_held_back(&older.message) {
+            // A copy delay begins only when the topic lets the message go.
+            return is_relative && older.message.delay_ms == newer.message.delay_ms;
+        } else if is_relative && own_ms <= other_ms {
+            return true;
+        }
+        let (from, to) = (older.span.from, newer.span.from + other_ms);
+        // The senders' clocks have no leap second.
+        let leap_ms = if self.conditions.expects_leap_second { 1_000 } else { 0 };
+        let late_ms = self.conditions.clocks.late_ms(from, to).saturating_add(leap_ms);
+        let error_ms = late_ms.saturating_add(self.conditions.early_ms(from, to));
+        (older.span.to + own_ms).saturating_add(error_ms) <= to
+    }
+
     /// While a subscription replays, its topic holds new messages back. Only those that go another way can overtake them.
-    fn may_be_held_back(&self, message: &Item) -> bool {
+    pub(super) fn may_be_held_back(&self, message: &Item) -> bool {
         message.subject.is_some() && self.has(|it| matches!(it, Fact::Replayed { .. }))
     }
 
@@ -97,9 +134,6 @@ impl Queue<'_> {
             self.has(|it| matches!(it, Fact::Restores))
                 && (has_aged || self.may_be_removed_by_a_limit(send, all))
         };
-        self.delay_ms(message) > 0
-            || may_be_hidden
-            || has_aged && self.first_limits().has_expiry_queue
-            || may_be_restored()
+        may_be_hidden || has_aged && self.first_limits().has_expiry_queue || may_be_restored()
     }
 }

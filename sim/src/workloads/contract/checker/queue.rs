@@ -3,8 +3,8 @@
 use super::facts::{Conditions, End, Fact, Item, Limits, Name, Span};
 use std::collections::BTreeMap;
 
-/// How far the cluster's clock may be from the users', in milliseconds.
-pub(super) const CLOCK_ERROR_MS: u64 = 500;
+/// The shortest time for which the cluster remembers an id or a key.
+const WINDOW_MS: u64 = 600_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Delivery {
@@ -111,8 +111,14 @@ impl Queue<'_> {
                 && span.from <= send.repeated_until
         };
         let may_lose_key = message.is_keyed && self.facts_of(self.name).any(is_purged);
+        // At level 10, a jump of the clock counts towards windows.
+        let may_jump = || {
+            self.conditions.may_be_at_level_10(sent.from)
+                && self.conditions.early_ms(sent.from, send.repeated_until) >= WINDOW_MS
+        };
         let may_forget = send.repeats > 0
-            && (self.conditions.clocks.may_shorten_window(sent.from, send.repeated_until)
+            && (may_jump()
+                || self.conditions.clocks.may_shorten_window(sent.from, send.repeated_until)
                 || message.subject.is_none() && (may_lose_key || self.may_be_abandoned(self.name)));
         let sends = if may_forget { 1 + send.repeats } else { 1 };
         let copies_max = (usize::from(is_live) + replays) * sends;
@@ -132,14 +138,13 @@ impl Queue<'_> {
 
     /// How far a deadline that was set at `from` may have got at `to`.
     pub(super) fn log_time_max(&self, from: u64, to: u64) -> u64 {
-        to.saturating_add(self.conditions.clocks.early_ms(from, to)).saturating_add(CLOCK_ERROR_MS)
+        to.saturating_add(self.conditions.early_ms(from, to))
     }
 
     /// Whether a limit of `span_ms` may have ended between two times: the cluster was up for that long without a break,
     /// or in total after the limit was due.
     pub(super) fn was_up_for(&self, span_ms: u64, mut from: u64, to: u64) -> bool {
-        let early_ms = self.conditions.clocks.early_ms(from, to).saturating_add(CLOCK_ERROR_MS);
-        let span_ms = span_ms.saturating_sub(early_ms);
+        let span_ms = span_ms.saturating_sub(self.conditions.early_ms(from, to));
         let (due, mut longest, mut overdue) = (from.saturating_add(span_ms), 0, 0);
         for outage in self.conditions.outages.iter().filter(|it| it.from < to) {
             overdue += outage.from.saturating_sub(from.max(due));
@@ -191,7 +196,7 @@ impl Queue<'_> {
             End::Lapsed | End::PerhapsAcknowledged => !self.conditions.outages.iter().any(|it| {
                 receive.to <= it.from
                     && it.to > it.from + lease_ms
-                    && it.from + CLOCK_ERROR_MS < receive.from + lease_ms
+                    && it.from + self.conditions.tolerance_ms(it.from) < receive.from + lease_ms
             }),
         };
         deliveries.iter().filter(is_failure).count()

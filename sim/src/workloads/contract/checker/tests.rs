@@ -17,6 +17,7 @@ const NONE: Limits = Limits {
     has_dead_letter_queue: false,
     has_expiry_queue: false,
     is_grouped: false,
+    is_paused: false,
 };
 
 fn item(number: u64) -> Item {
@@ -406,5 +407,104 @@ fn an_expiry_may_be_a_second_late_after_an_outage_near_a_leap_second() {
         let conditions = Conditions { outages, expects_leap_second, ..Conditions::default() };
         let message = Item { ttl_ms: Some(1_000), ..item(0) };
         assert_eq!(finding_under(conditions, NONE, message, vec![ack(at_ms, 0)]), expected);
+    }
+}
+
+#[test]
+fn the_tolerance_is_smaller_while_log_time_runs_without_a_break() {
+    for (steady_until_ms, at_ms, expected) in [(5_000, 300, ""), (5_000, 299, "early"), (0, 0, "")]
+    {
+        let conditions = Conditions { steady_until_ms, ..Conditions::default() };
+        let message = Item { delay_ms: 500, ..item(0) };
+        assert_eq!(finding_under(conditions, NONE, message, vec![ack(at_ms, 0)]), expected);
+    }
+}
+
+#[test]
+fn a_lost_response_explains_no_message_that_is_delivered_within_its_lease() {
+    let conditions = Conditions { unseen_lease_ms: 2_000, ..Conditions::default() };
+    for (at_ms, expected) in [(1_549, "reordered"), (1_550, "")] {
+        let unanswered = ("q", 50, u64::MAX, Fact::Polled { max: 1 });
+        let facts = vec![sent(5, item(1)), unanswered, ack(100, 1), ack(at_ms, 0)];
+        assert_eq!(finding_under(conditions, NONE, item(0), facts), expected);
+    }
+}
+
+#[test]
+fn a_delayed_message_is_overtaken_only_by_one_that_may_be_due_sooner_and_has_no_group() {
+    let delayed = |number, delay_ms, is_dated| Item { delay_ms, is_dated, ..item(number) };
+    for (is_grouped, sent_ms, newer, expected) in [
+        (false, 5, delayed(1, 1_000, false), "reordered"),
+        (false, 5, delayed(1, 999, false), ""),
+        (false, 5, delayed(1, 1_000, true), ""),
+        (false, 1_499, item(1), ""),
+        (false, 1_500, item(1), "reordered"),
+        (true, 5, item(1), "reordered"),
+    ] {
+        let facts = vec![sent(sent_ms, newer), ack(3_000, 1), ack(4_000, 0)];
+        let limits = Limits { is_grouped, ..NONE };
+        assert_eq!(finding(limits, delayed(0, 1_000, false), facts), expected, "{newer:?}");
+    }
+}
+
+#[test]
+fn a_purge_explains_no_message_that_was_gone_before_it() {
+    for (limits, empty_ms, expected) in
+        [(NONE, 50, "lost"), (NONE, 100, ""), (Limits { is_paused: true, ..NONE }, 50, "")]
+    {
+        let facts = vec![at(empty_ms, Fact::FoundEmpty), at(100, Fact::Discarded(None))];
+        assert_eq!(finding(limits, item(0), facts), expected);
+    }
+}
+
+#[test]
+fn a_purge_explains_only_what_was_listed_before_it_or_sent_since() {
+    for (sent_ms, items, expected) in [(5, vec![0, 1], ""), (5, vec![0], "lost"), (50, vec![0], "")]
+    {
+        let inspected = at(50, Fact::Inspected(items));
+        let facts = vec![sent(sent_ms, item(1)), inspected, at(100, Fact::Discarded(None))];
+        assert_eq!(finding(NONE, item(0), facts), expected);
+    }
+}
+
+#[test]
+fn a_message_that_is_not_due_within_the_run_is_still_there_at_its_end() {
+    for (delay_ms, items, expected) in
+        [(90_000_000, vec![0], ""), (90_000_000, Vec::new(), "lost"), (0, vec![0], "lost")]
+    {
+        let facts = vec![at(0, Fact::Remaining(items))];
+        assert_eq!(finding(NONE, Item { delay_ms, ..item(0) }, facts), expected);
+    }
+}
+
+#[test]
+fn what_differs_at_level_10_is_excused_only_until_the_level_rises() {
+    let span = Span { from: 0, to: 20_000 };
+    let errors = [ClockError { span, early_ms: 3_600_000, late_ms: 0, is_gradual: false }];
+    let cases = || {
+        let published = Item { to: "t", subject: Some("s"), ..item(1) };
+        let missed = [
+            at(0, Fact::Subscribed { topic: "t", subjects: &["s"] }),
+            at(0, Fact::Isolated),
+            at(0, Fact::Listed { discards: 0 }),
+            sent(5_000, published),
+        ];
+        let repeated =
+            Fact::Sent { message: item(1), is_confirmed: true, repeats: 1, repeated_until: 6_000 };
+        [
+            (Vec::from(missed), "destroyed"),
+            (vec![at(5_000, repeated), ack(5_000, 1), ack(7_000, 1)], "duplicated"),
+            (vec![sent(5, Item { ttl_ms: Some(100), ..item(1) }), ack(5_000, 1)], "expired"),
+            (vec![at(5_000, Fact::Dated { sent_ms: 1, stored_ms: Some(2) })], "moved"),
+        ]
+    };
+    for level_11_from_ms in [5_000, 5_001] {
+        let conditions =
+            Conditions { clocks: ClockErrors(&errors), level_11_from_ms, ..Conditions::default() };
+        for (mut facts, name) in cases() {
+            facts.push(ack(1, 0));
+            let expected = if level_11_from_ms == 5_000 { name } else { "" };
+            assert_eq!(finding_under(conditions, NONE, item(0), facts), expected);
+        }
     }
 }

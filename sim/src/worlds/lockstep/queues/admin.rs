@@ -47,6 +47,8 @@ pub(super) struct Admin {
     next_deed_us: u64,
     next_request: u64,
     is_active: bool,
+    /// No request begins after this time.
+    until_us: u64,
 }
 
 impl Admin {
@@ -63,6 +65,7 @@ impl Admin {
             next_deed_us: operator.draw_pause_us(),
             next_request: 1,
             is_active: scenario.admin.pause_ms > 0,
+            until_us: scenario.admin.until_ms.map_or(u64::MAX, |it| it.saturating_mul(1_000)),
             operator,
             tape,
             recorder: recorder.clone(),
@@ -126,6 +129,7 @@ impl Admin {
         membership: &Membership,
         wishes: &mut Vec<ClientOutput>,
     ) {
+        self.is_active &= now_us < self.until_us;
         let is_due = self.under_way.is_none() && self.is_active && self.next_deed_us <= now_us;
         if is_due && let Some(deed) = self.take_next_request(now_us, membership) {
             let line = TimedAdminAction { at_us: now_us, deed: deed.clone() };

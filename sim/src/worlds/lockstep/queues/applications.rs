@@ -5,25 +5,29 @@
 
 use super::client::ClientOutput;
 use super::fence;
+use super::late_restore::Backup;
+use super::late_restore::applications::backup_time_us;
+use crate::checkers::oracle::committed::CommitTracker;
 use crate::checkers::oracle::{Rule, Violation};
-use crate::history::request::Request::Operation;
+use crate::history::request;
+use crate::history::request::Request::{Operation, Topic};
 use crate::scenario::{Scenario, WorkloadKind};
 use crate::support::streams::Stream;
 use crate::trace::TraceEventKind;
-use crate::workloads::contract::Scrutiny;
-use crate::workloads::contract::Workload;
 use crate::workloads::contract::broker::{
     Answer, Broker, LATE_MS_MAX, Listed, Request, Task, is_overtaken, item_of,
 };
+use crate::workloads::contract::{History, Observations, Restore, Scrutiny, Workload};
 use crate::worlds::lockstep::clock::EPOCH_US;
 use crate::worlds::lockstep::node::ClientRequest;
 use crate::worlds::lockstep::time_servers::TimeServers;
 use bytes::Bytes;
 use engine::api::{CommandError, Rejection, Response};
 use engine::ids::{LogIndex, Sequence, SessionId};
+use engine::replica::Replica;
 use engine::session::block::BlockBuilder;
 use engine::timekeeping::Timeline;
-use queues::{Action, LeaseRef, Message, Outcome, Refusal, Reply, Settled};
+use queues::{Action, LeaseRef, Message, Outcome, Queues, Refusal, Reply, Settled};
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -44,6 +48,8 @@ struct Mailbox {
     /// The end of the first sleep.
     wake_ms: Cell<Option<u64>>,
     timeline: Cell<Timeline>,
+    has_level_11: Cell<bool>,
+    restore: Cell<Option<Restore>>,
     requests: RefCell<Vec<(Request, AnswerSlot)>>,
 }
 
@@ -69,9 +75,22 @@ struct Call {
     due_us: u64,
 }
 
+/// An input of the applications, with which they can be replayed.
+enum Input {
+    Wake { now_us: u64, timeline: Box<Timeline>, committed: LogIndex },
+    Response { now_us: u64, connection: u64, number: u64, response: Response<Reply> },
+}
+
 pub(super) struct Applications {
+    scenario: Scenario,
+    workload: Workload,
     mailbox: Rc<Mailbox>,
-    run: Task<'static, Result<Scrutiny, String>>,
+    run: Task<'static, History>,
+    observations: Observations,
+    /// When a backup is due. Until it is taken, all inputs are recorded.
+    backup_us: Option<u64>,
+    inputs: Vec<Input>,
+    backup: Option<Backup>,
     /// What the checker has judged, once they have finished.
     pub(super) scrutiny: Scrutiny,
     pub(super) is_finished: bool,
@@ -97,12 +116,18 @@ pub(super) struct Applications {
 impl Applications {
     pub(super) fn new(scenario: &Scenario, workload: Workload, is_traced: bool) -> Self {
         let mailbox = Rc::new(Mailbox { wake_ms: Some(0).into(), ..Mailbox::default() });
-        let (broker, judged) = (Rc::clone(&mailbox), scenario.clone());
+        let (broker, running) = (Rc::clone(&mailbox), workload.clone());
         let reads_first = workload.applications.contains(&WorkloadKind::Cleanup);
-        let has_leap = TimeServers::of_scenario(scenario).has_leap;
         Self {
+            scenario: scenario.clone(),
+            // Only today's applications know what a restore promises.
+            backup_us: backup_time_us(scenario).filter(|_| workload.uses_level_10),
+            workload,
             mailbox,
-            run: Box::pin(async move { workload.run(&*broker).await.check_in(&judged, has_leap) }),
+            run: Box::pin(async move { running.run(&*broker).await }),
+            observations: Observations::new(scenario, false),
+            inputs: Vec::new(),
+            backup: None,
             scrutiny: Scrutiny::default(),
             is_finished: false,
             connections: Vec::new(),
@@ -129,16 +154,97 @@ impl Applications {
     ///
     /// # Errors
     /// They have ended, and their checker has a finding.
-    pub(super) fn wake(&mut self, now_us: u64, timeline: Timeline) -> Result<(), Violation> {
+    pub(super) fn wake(
+        &mut self,
+        now_us: u64,
+        timeline: Timeline,
+        committed: &CommitTracker,
+    ) -> Result<(), Violation> {
+        self.observations.update(now_us / 1_000, committed);
+        if self.backup_us.is_some() {
+            let committed = self.observations.last_index;
+            self.inputs.push(Input::Wake { now_us, timeline: timeline.into(), committed });
+        }
+        self.step(now_us, timeline, self.observations.has_level_11())
+    }
+
+    /// Like [`wake`](Self::wake), for a restored node.
+    pub(super) fn wake_beside(
+        &mut self,
+        now_us: u64,
+        replica: &Replica<Queues>,
+    ) -> Result<(), Violation> {
+        self.observations.note_level(now_us / 1_000, replica.agreement().level);
+        self.step(now_us, *replica.timeline(), self.observations.has_level_11())
+    }
+
+    pub(super) fn wants_backup(&self, now_us: u64) -> bool {
+        !self.is_finished && self.backup_us.is_some_and(|at_us| at_us <= now_us)
+    }
+
+    pub(super) fn end_recording(&mut self, backup: Option<Backup>) {
+        (self.backup_us, self.backup) = (None, backup);
+    }
+
+    /// The backup, and these applications as they were at the last time when no later entry was committed.
+    pub(super) fn replay_to_backup(&mut self) -> Option<(Backup, Self, u64)> {
+        let (backup, inputs) = (self.backup.take()?, std::mem::take(&mut self.inputs));
+        let is_covered = |it: &Input| matches!(it, Input::Wake { committed, .. } if *committed <= backup.header.meta.last.index);
+        let count = inputs.iter().rposition(is_covered)? + 1;
+        let mut copy = Self::new(&self.scenario, self.workload.clone(), false);
+        let (level_11_from_ms, mut last_us) = (self.observations.level_11_from_ms, 0);
+        let mut was_at_level_11 = copy.observations.has_level_11();
+        copy.backup_us = None;
+        for input in inputs.into_iter().take(count) {
+            let result = match input {
+                Input::Wake { now_us, timeline, committed } => {
+                    was_at_level_11 |= self.observations.is_level_11_at(committed);
+                    last_us = now_us;
+                    copy.step(now_us, *timeline, was_at_level_11)
+                }
+                Input::Response { now_us, connection, number, response } => {
+                    copy.handle_response(now_us, connection, number, response)
+                }
+            };
+            result.expect("it passed the first time");
+        }
+        if was_at_level_11 {
+            copy.observations.level_11_from_ms = level_11_from_ms;
+        }
+        Some((backup, copy, last_us))
+    }
+
+    /// Gives up the calls in flight, as the old cluster is gone.
+    pub(super) fn move_to_restored(&mut self, restore: Restore) {
+        self.mailbox.restore.set(Some(restore));
+        self.outputs.clear();
+        for at in 0..self.connections.len() {
+            match self.connections[at].call {
+                Some(_) => self.give_up(at, Answer::Unknown),
+                None => self.connections[at].session = None,
+            }
+        }
+    }
+
+    fn step(
+        &mut self,
+        now_us: u64,
+        timeline: Timeline,
+        has_level_11: bool,
+    ) -> Result<(), Violation> {
         (0..self.connections.len()).for_each(|at| self.time_out(at, now_us));
         self.mailbox.now_ms.set(now_us / 1_000);
         self.mailbox.wake_ms.set(None);
         self.mailbox.timeline.set(timeline);
+        self.mailbox.has_level_11.set(has_level_11);
         if !self.is_finished
-            && let Poll::Ready(verdict) =
+            && let Poll::Ready(history) =
                 self.run.as_mut().poll(&mut Context::from_waker(Waker::noop()))
         {
             self.is_finished = true;
+            let has_leap = TimeServers::of_scenario(&self.scenario).has_leap;
+            let restore = self.mailbox.restore.get();
+            let verdict = history.check_in(&self.scenario, &self.observations, has_leap, restore);
             self.scrutiny =
                 verdict.map_err(|what| Violation::new(Rule::Application, now_us, what))?;
             return Ok(());
@@ -189,6 +295,9 @@ impl Applications {
         let mut request = request.for_queues().expect("the others are answered at once");
         if let Some((at, reply)) = read {
             fence::add_what_was_read(&mut request, at, reply);
+            if !self.mailbox.has_level_11.get() {
+                remove_consent(&mut request, at);
+            }
         } else if let Operation(it) = &mut request
             && it.action == Action::Purge
         {
@@ -266,6 +375,10 @@ impl Applications {
         number: u64,
         response: Response<Reply>,
     ) -> Result<(), Violation> {
+        if self.backup_us.is_some() {
+            let response = response.clone();
+            self.inputs.push(Input::Response { now_us, connection, number, response });
+        }
         let at = connection as usize;
         let Connection { session, call: Some(call) } = &mut self.connections[at] else {
             return Ok(());
@@ -323,7 +436,11 @@ impl Broker for Mailbox {
     }
 
     fn utc_ms(&self) -> u64 {
-        EPOCH_US / 1_000 + self.now_ms()
+        EPOCH_US / 1_000 + self.now_ms() + self.restore.get().map_or(0, |it| it.late_ms)
+    }
+
+    fn has_level_11(&self) -> bool {
+        self.has_level_11.get()
     }
 
     fn sleep(&self, millis: u64) -> Task<'_> {
@@ -345,6 +462,15 @@ impl Broker for Mailbox {
             _ => self.requests.borrow_mut().push((request.clone(), Rc::clone(&slot))),
         }
         Box::pin(poll_fn(move |_| slot.take().map_or(Poll::Pending, Poll::Ready)))
+    }
+}
+
+/// Below level 11 the client library states only which entry it has read.
+fn remove_consent(request: &mut request::Request, read_at: LogIndex) {
+    if let Operation(it) = request {
+        (it.options.consent, it.options.as_of) = (None, Some(read_at));
+    } else if let Topic(it) = request {
+        it.consent = None;
     }
 }
 

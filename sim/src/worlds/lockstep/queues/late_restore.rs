@@ -1,20 +1,22 @@
 //! A final check in some runs: a member's backup is restored long after it was made.
 //!
 //! The restored node must have the member's data, and the time since the backup must not count towards any message's
-//! age. The run's own nodes are left as they are. Next: `oracle::true_spans` for jumps in time within a run.
+//! age. The run's own nodes are left as they are. Next: `applications` for a restore with consumers, and
+//! `oracle::true_spans` for jumps in time within a run.
+
+pub(super) mod applications;
 
 use super::QueueTest;
 use crate::checkers::coverage::SlowEvent;
-use crate::checkers::oracle::Rule;
+use crate::checkers::oracle::{Rule, Violation};
 use crate::hardware::disk::SimDisk;
 use crate::support::difference;
 use crate::support::streams::Stream;
-use crate::worlds::lockstep::node::address;
+use crate::worlds::lockstep::node::{Node, address};
 use crate::worlds::lockstep::world::{CheckResult, World};
 use bytes::Bytes;
 use engine::agreement::LEVEL_MAX;
 use engine::api::{BackupAnswer, BackupRequest, Request, Response, Token};
-use engine::hlc::Hlc;
 use engine::host::{self, Host, Session};
 use engine::ids::{ClusterId, GroupId, LogIndex, NodeId};
 use engine::limits::Limits;
@@ -46,64 +48,75 @@ pub(super) enum BackupFailure {
     Unexpected(BackupRequest, String),
 }
 
+/// A backup, and the copy of a member from which it was taken.
+pub(super) struct Backup {
+    source: QueueHost,
+    pub(super) header: Header,
+    file: Vec<u8>,
+}
+
 impl World<'_, QueueTest> {
+    /// The leader, unless a disk was corrupted.
+    fn leader_with_intact_disks(&self) -> Option<&Node> {
+        let is_sound =
+            self.own.damaged == 0 && self.nodes.iter().all(|it| !it.refuses_damaged_disk());
+        let leads = |it: &&Node| it.replica.as_ref().is_some_and(|it| it.raft().is_leader());
+        self.members().find(leads).filter(|_| is_sound)
+    }
+
+    /// Takes a backup from a copy of a running member's disk; `None` if that copy lags too much.
+    fn back_up_member(&self, member: &Node) -> CheckResult<Option<Backup>> {
+        let violation = |what| Violation::new(Rule::Recovery, self.now_us, what);
+        let config = self.scenario.engine_config(member.id, address, 0);
+        let (cluster, group, machine) = (config.cluster, config.group, Queues::new(&config.limits));
+        let mut disk = member.drive.disk.clone();
+        disk.set_room(None);
+        let mut source = Host::open(config, machine, member.clock.now(self.now_us), disk)
+            .map_err(|error| violation(format!("the leader's disk does not open: {error}")))?;
+        source.checks_invariants = false;
+        source.run(Input::Turn);
+        // A commit index reaches the disk with the next flush, so this copy may have applied less than the leader. A
+        // client would wait for it to catch up. Until then it may lack bodies that later entries have released.
+        let replica = member.replica.as_ref().expect("the leader runs");
+        let (applied, mut needed) = (source.replica.applied_index(), Vec::new());
+        replica.machine().live_entries(&mut needed);
+        match back_up(&mut source, |node, meta| Header { cluster, group, node, meta }) {
+            Ok((header, file)) => Ok(Some(Backup { source, header, file })),
+            Err(_) if applied == LogIndex::ZERO => Ok(None),
+            Err(BackupFailure::Absent(index))
+                if applied < replica.applied_index() && !needed.contains(&index) =>
+            {
+                engine::probes::Probe(
+                    "a copy of the leader's disk lacks a body that an unapplied entry releases",
+                )
+                .hit();
+                Ok(None)
+            }
+            Err(why) => Err(violation(format!("the leader's disk yields no backup: {why}"))),
+        }
+    }
+
     /// Backs up the leader and restores the backup much later. Done in a quarter of the runs, unless a disk was
     /// corrupted.
     pub(super) fn check_late_restore(&mut self) -> CheckResult {
+        self.check_restored_applications()?;
         let stream = &mut Stream::new(self.scenario.seed, "late restore");
-        let is_sound =
-            self.own.damaged == 0 && self.nodes.iter().all(|it| !it.refuses_damaged_disk());
-        let leader =
-            self.members().find(|it| it.replica.as_ref().is_some_and(|it| it.raft().is_leader()));
-        let Some(member) = leader.filter(|_| stream.one_in(4) && is_sound) else { return Ok(()) };
-        let config = self.scenario.engine_config(member.id, address, 0);
-        let (cluster, group, limits) = (config.cluster, config.group, config.limits.clone());
-        let now = member.clock.now(self.now_us);
+        let Some(member) = self.leader_with_intact_disks().filter(|_| stream.one_in(4)) else {
+            return Ok(());
+        };
+        let (limits, now) = (self.scenario.limits(), member.clock.now(self.now_us));
         if let Err(what) =
             super::offline_tools::check(&member.drive.disk, self.committed.log(), &limits, now)
         {
             return self.fail(Rule::Recovery, format!("on the leader's intact disk, {what}"));
         }
-        let opened = Host::open(config, Queues::new(&limits), now, member.drive.disk.clone());
-        let mut old = match opened {
-            Ok(host) => host,
-            Err(error) => {
-                return self
-                    .fail(Rule::Recovery, format!("the leader's disk does not open: {error}"));
-            }
-        };
-        old.checks_invariants = false;
-        old.run(Input::Turn);
-        // A commit index reaches the disk with the next flush, so this copy may have applied less than the leader. A
-        // client would wait for it to catch up. Until then it may lack bodies that later entries have released.
-        let replica = member.replica.as_ref().expect("the leader runs");
-        let (applied, mut needed) = (old.replica.applied_index(), Vec::new());
-        replica.machine().live_entries(&mut needed);
-        let (header, file) =
-            match back_up(&mut old, |node, meta| Header { cluster, group, node, meta }) {
-                Ok(backup) => backup,
-                Err(_) if applied == LogIndex::ZERO => return Ok(()),
-                Err(BackupFailure::Absent(index))
-                    if applied < replica.applied_index() && !needed.contains(&index) =>
-                {
-                    engine::probes::Probe(
-                        "a copy of the leader's disk lacks a body that an unapplied entry releases",
-                    )
-                    .hit();
-                    return Ok(());
-                }
-                Err(why) => {
-                    return self.fail(
-                        Rule::Recovery,
-                        format!("the leader's disk yields no backup: {why}"),
-                    );
-                }
-            };
+        let Some(backup) = self.back_up_member(member)? else { return Ok(()) };
+        let Backup { source: old, header, file } = &backup;
         let late = Micros::from_secs(stream.between(2, 4_000) * DAY_SECONDS);
         let now =
             Now { wall: Micros::from_millis(header.meta.stamp.millis()) + late, ..Now::default() };
-        let mut new = start_restored(&header, &file, &limits, now);
-        let (had, has) = [&old, &new].map(|it| (queues(it), topics(it))).into();
+        let mut new = start_restored(header, file, &limits, now);
+        let (had, has) = [old, &new].map(|it| (queues(it), topics(it))).into();
         if had != has && old.replica.applied_index() == header.meta.last.index {
             return self.fail(
                 Rule::NothingLost,
@@ -117,10 +130,7 @@ impl World<'_, QueueTest> {
             self.own.coverage.add_slow_event(SlowEvent::LateRestore);
         }
         (0..LIMITS_AWAITED_SECONDS).for_each(|_| new.wait(SECOND));
-        if let Some((queue, it)) = find_expired(&old, &new, header.meta.stamp) {
-            let explanation = format!(
-                "{queue:?} drops a message of the backup while expiry is suspended: {it:?}"
-            );
+        if let Some(explanation) = describe_expiry(&backup, &new) {
             return self.fail(Rule::NothingLost, explanation);
         }
         // Settings may have given the session a short window.
@@ -234,8 +244,9 @@ pub(super) fn open_session(host: &mut QueueHost) -> Option<Session> {
     matches!(response, Response::SessionOpened(_)).then(|| Session::from_response(&response))
 }
 
-/// A message that a queue had at the backup, and has dropped for its age or time to live since the restore.
-fn find_expired(old: &QueueHost, new: &QueueHost, backed_up: Hlc) -> Option<(String, DroppedInfo)> {
+/// Describes a message that a queue had at the backup, and has dropped for its age or time to live since the restore.
+fn describe_expiry(backup: &Backup, new: &QueueHost) -> Option<String> {
+    let (old, backed_up) = (&backup.source, backup.header.meta.stamp);
     let after_jump = new.replica.timeline().utc(backed_up.after_millis(DAY_SECONDS * 1_000));
     queues(old).into_iter().find_map(|QueueInfo { name, .. }| {
         let dropped = Inquiry::Dropped { queue: name.clone(), filter: Box::default(), max: 256 };
@@ -255,7 +266,9 @@ fn find_expired(old: &QueueHost, new: &QueueHost, backed_up: Hlc) -> Option<(Str
                 && it.dropped_at > after_jump
                 && was_queued(it)
         });
-        expired.map(|it| (name, it))
+        expired.map(|it| {
+            format!("{name:?} drops a message of the backup while expiry is suspended: {it:?}")
+        })
     })
 }
 

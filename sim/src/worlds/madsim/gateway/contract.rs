@@ -47,6 +47,10 @@ impl Broker for Http {
         false
     }
 
+    fn releases_unseen_leases(&self) -> bool {
+        true
+    }
+
     fn call<'a>(&'a self, request: &'a Request) -> Task<'a, Answer> {
         let stream = &mut self.stream.borrow_mut();
         let encoded = match request {
