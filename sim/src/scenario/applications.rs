@@ -131,6 +131,30 @@ impl Scenario {
         classes.any(|it| matches!(it, SlowDisks | DiskErrors | Corruption | PerformanceModel))
     }
 
+    /// The time in which reads hang, if that is the first fault and nothing else can keep a response from its client.
+    pub(crate) fn only_hanging_reads_ms(&self) -> Option<(u64, u64)> {
+        let network = &self.network;
+        let is_calm = (network.loss_ppm, self.disk.stall_ppm, self.spares, self.admin.pause_ms)
+            == (0, 0, 0, 0)
+            && network.latency_us_max <= 10_000
+            && !network.is_uneven()
+            && !self.streams.are_rough()
+            && !self.performance_model().is_enabled()
+            && !self.faults.iter().any(|it| matches!(it.fault, Fault::CancelCalls { .. }))
+            && self.tape.is_none();
+        let hangs_for_ms = |fault: &Fault| match *fault {
+            Fault::SlowIo { io: IoKind::Read, delay_ms, for_ms, .. } if delay_ms >= for_ms => {
+                Some(for_ms)
+            }
+            _ => None,
+        };
+        let mut faults = self.faults.iter().filter(|it| !it.fault.is_whole_run_setting());
+        let first = faults.next().filter(|_| is_calm)?;
+        let other = faults.find(|it| hangs_for_ms(&it.fault).is_none());
+        let end_ms = first.at_ms.saturating_add(hangs_for_ms(&first.fault)?);
+        Some((first.at_ms, end_ms.min(other.map_or(self.faults_ms, |it| it.at_ms))))
+    }
+
     /// The time of the first fault that is not one of the links.
     pub(crate) fn first_machine_fault_ms(&self) -> Option<u64> {
         let is_of_machine = |fault: &Fault| {

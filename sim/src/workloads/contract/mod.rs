@@ -138,6 +138,9 @@ impl History {
         let conditions = Conditions {
             outages: &Vec::from_iter(outages),
             may_stall_unseen: scenario.may_delay_reads(),
+            hanging_reads: scenario
+                .only_hanging_reads_ms()
+                .map(|(from, to)| Span { from, to: to.min(end_ms) }),
             clocks: ClockErrors(&errors),
             expects_leap_second,
             steady_until_ms: match expects_leap_second {

@@ -177,6 +177,8 @@ pub(crate) struct Conditions<'a> {
     pub(crate) outages: &'a [Span],
     /// Whether a read may have hung, which is an outage that no send shows.
     pub(crate) may_stall_unseen: bool,
+    /// A time in which only a hanging read can keep a receive from being answered.
+    pub(crate) hanging_reads: Option<Span>,
     /// By how much, and when, clocks may have been wrong.
     pub(crate) clocks: super::clocks::ClockErrors<'a>,
     /// Time is then known only to a second, so after an outage log time may be that far behind.

@@ -171,8 +171,27 @@ impl Queue<'_> {
         let mut gaps = visits.clone().zip(visits.skip(1)).peekable();
         gaps.peek().is_none()
             || gaps.any(|((last, _), (next, _))| {
-                since_ms <= next.to && self.was_up_for(timeout, last.from, next.to)
+                let is_absent = |from, to| self.was_up_for(timeout, from, to);
+                since_ms <= next.to
+                    && match self.wait_for_read(name, last.from, next.to) {
+                        Some(wait) => {
+                            is_absent(last.from, wait.from) || is_absent(wait.to, next.to)
+                        }
+                        None => is_absent(last.from, next.to),
+                    }
             })
+    }
+
+    /// The outage that begins with a receive between these times, if its consumer has to wait for a hanging read.
+    fn wait_for_read(&self, name: Name, from: u64, to: u64) -> Option<Span> {
+        let hang = self.conditions.hanging_reads?;
+        let (asked, _) = self.facts_of(name).find(|(span, fact)| {
+            matches!(fact, Fact::Polled { .. })
+                && span.to == u64::MAX
+                && (from.max(hang.from)..to).contains(&span.from)
+        })?;
+        // The first second of a stall counts like any other.
+        Some(Span { from: asked.from + 1_000, to: hang.to }).filter(|it| it.from < it.to)
     }
 
     fn is_reliable_at(&self, at: u64) -> bool {

@@ -508,3 +508,17 @@ fn what_differs_at_level_10_is_excused_only_until_the_level_rises() {
         }
     }
 }
+
+#[test]
+fn a_consumer_that_waits_for_a_hanging_read_is_not_absent() {
+    let hanging_reads = Some(Span { from: 100, to: 20_000 });
+    let conditions = Conditions { hanging_reads, ..Conditions::default() };
+    let limits = Limits { abandon_after_ms: Some(5_000), ..NONE };
+    for (asked_ms, back_ms, expected) in
+        [(200, 21_000, "lost"), (50, 21_000, ""), (3_500, 21_000, ""), (200, 25_000, "")]
+    {
+        let polls = [(asked_ms, u64::MAX), (back_ms, back_ms)];
+        let facts = polls.map(|(from, to)| ("q", from, to, Fact::Polled { max: 1 }));
+        assert_eq!(finding_under(conditions, limits, item(0), facts.into()), expected);
+    }
+}
