@@ -139,6 +139,9 @@ pub struct EngineSettings {
 pub struct Admin {
     /// Mean pause between two requests, in milliseconds; 0 disables the operator.
     pub pause_ms: u64,
+    /// The operator makes no request from this time until the faults end, and leaves a change as it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until_ms: Option<u64>,
 }
 
 impl Default for EngineSettings {

@@ -453,6 +453,10 @@ impl SimDisk {
         self.names.values().map(|inode| self.files[inode].len() as u64).sum()
     }
 
+    pub(crate) const fn has_limited_room(&self) -> bool {
+        self.capacity_bytes.is_some()
+    }
+
     fn free_bytes(&self) -> u64 {
         self.capacity_bytes.map_or(u64::MAX, |bytes| bytes.saturating_sub(self.used_bytes()))
     }

@@ -267,7 +267,7 @@ fn draw_membership_churn(stream: &mut Stream) -> (u64, Admin) {
         return (0, Admin::default());
     }
     let pause_ms = stream.pick(&[50, 200, 700, 2_000]);
-    (stream.between(0, 4), Admin { pause_ms })
+    (stream.between(0, 4), Admin { pause_ms, until_ms: None })
 }
 
 /// A lease is safe as long as no two clocks differ in speed by more than this, in parts per million.

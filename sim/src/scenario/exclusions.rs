@@ -80,13 +80,8 @@ const EXCLUSIONS: &[(Ingredient, &[Ingredient], &str)] = {
         ),
         (
             Workload(Liveness),
-            &[Faults(Membership), Faults(PerformanceModel)],
-            "its time limit and its majority follow from the scenario's disks, links and initial members",
-        ),
-        (
-            Applications,
-            &[Faults(Upgrades)],
-            "the checker expects the rules of the newest feature level",
+            &[Faults(PerformanceModel)],
+            "its time limit follows from the scenario's disks and latencies",
         ),
         (
             Embedded,

@@ -324,7 +324,8 @@ pub enum Fault {
         blanks_sector: bool,
     },
     /// A [whole-run setting](Self::is_whole_run_setting): a node begins with an older build. In a scenario that has one
-    /// of these, all other nodes run the newest, whatever the seed.
+    /// of these, all other nodes run the newest, whatever the seed. Of several for one node, each applies after those with
+    /// fewer starts. A lower level is a rollback, which needs a node that has it for 100 starts, and no operator.
     OldBuild {
         /// The id of the affected node.
         node: u64,

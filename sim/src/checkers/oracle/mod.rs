@@ -45,6 +45,7 @@
 //! | a member on a link with spare bandwidth catches up | `timeliness::catch_up` | committed log, applied indices |
 //! | no event-loop turn exceeds its work limit | `timeliness::rations` | the work of turns |
 //! | every call is served on slow links | `madsim::clients` | the client library's results |
+//! | a healthy quorum commits while faults last | `progress::during_faults` | faults in force, logs |
 //! | progress after all faults have ended | `progress` | final states |
 
 mod asked;

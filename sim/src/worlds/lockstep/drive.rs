@@ -102,6 +102,8 @@ pub(super) struct Drive {
     jobs: Vec<Job>,
     /// When the last queued write job completes.
     write_lane_free_us: u64,
+    /// When all queued jobs are complete.
+    pub(super) busy_until_us: u64,
     /// Models the disk's read bandwidth.
     reads: FifoLink,
     /// Whether a job was made to fail, or the scenario makes all syncs do nothing.
@@ -134,6 +136,7 @@ impl Drive {
             stream: Stream::of(scenario.seed, "node", id.0),
             jobs: Vec::new(),
             write_lane_free_us: 0,
+            busy_until_us: 0,
             reads: FifoLink::default(),
             has_failed: scenario.disk.lying_sync,
         }
@@ -149,7 +152,7 @@ impl Drive {
         }
         let Faults { slow_us, misdirects, .. } = self.faults;
         self.faults = Faults { slow_us, misdirects, ..Faults::default() };
-        self.write_lane_free_us = 0;
+        (self.write_lane_free_us, self.busy_until_us) = (0, 0);
         self.reads = FifoLink::default();
     }
 
@@ -187,6 +190,7 @@ impl Drive {
         if job.lane == Lane::Write {
             self.write_lane_free_us = done_us;
         }
+        self.busy_until_us = self.busy_until_us.max(done_us);
         self.jobs.push(job);
         done_us
     }

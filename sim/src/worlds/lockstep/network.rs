@@ -141,6 +141,11 @@ impl Links {
             (by_us > 0).then_some(InboundDelay { since_us: now_us, by_us });
     }
 
+    /// The delay that messages to `node` have, or are going to have.
+    pub(super) fn inbound_lag_us(&self, node: u64) -> u64 {
+        self.lags[node_index(node)].map_or(0, |lag| lag.by_us)
+    }
+
     /// Restores all links of `node`.
     fn restore_links_of(&mut self, node: u64) {
         self.cut[node_index(node)] = [false; NODES_MAX];

@@ -77,7 +77,7 @@ pub(super) enum ClientRequest {
 }
 
 impl ClientRequest {
-    fn into_input(self, now: Now, token: Token) -> Input {
+    pub(super) fn into_input(self, now: Now, token: Token) -> Input {
         let request = match self {
             Self::Propose(block) => Request::Propose(block),
             Self::Query(query) => Request::Query(query),

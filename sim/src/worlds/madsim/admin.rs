@@ -94,6 +94,9 @@ impl Admin {
         let client = self.connect(&scenario).await;
         while self.is_active.load(Ordering::Relaxed) {
             pause_us(operator.draw_pause_us()).await;
+            if scenario.admin.until_ms.is_some_and(|it| it * 1_000 <= self.shared.lock().now_us()) {
+                continue;
+            }
             let Some(deed) = operator.draw(&self.membership()) else { continue };
             self.request_with_retries(&client, &mut operator, deed).await;
         }

@@ -92,11 +92,12 @@ impl World<'_, QueueTest> {
     }
 
     fn wake_applications(&mut self) -> CheckResult {
+        self.back_up_applications_if_due()?;
         let Some(applications) = &mut self.own.applications else { return Ok(()) };
         let replicas = self.nodes.iter().filter_map(|node| node.latest_replica());
         let newest = replicas.max_by_key(|replica| replica.applied_index());
         let timeline = newest.map(|it| *it.timeline()).unwrap_or_default();
-        let result = applications.wake(self.now_us, timeline);
+        let result = applications.wake(self.now_us, timeline, &self.committed);
         let steps = applications.steps.as_mut().map(std::mem::take).unwrap_or_default();
         let outputs = std::mem::take(&mut applications.outputs);
         steps

@@ -15,6 +15,7 @@ pub(super) mod judge;
 mod late_restore;
 mod offline_tools;
 mod peers;
+mod progress;
 mod session;
 mod tracing;
 mod users;
@@ -31,6 +32,7 @@ use crate::checkers::oracle::beliefs::Beliefs;
 use crate::checkers::oracle::guards::Guards;
 use crate::checkers::oracle::leaders::Leaders;
 use crate::checkers::oracle::progress::CatchUp;
+use crate::checkers::oracle::progress::during_faults::ProgressDuringFaults;
 use crate::checkers::oracle::quorums::Votes;
 use crate::checkers::oracle::snapshots::Snapshots;
 use crate::checkers::oracle::timeliness::TimelinessOracle;
@@ -137,6 +139,7 @@ struct QueueTest {
     coverage: Coverage,
     told: LastTraced,
     catch_up: CatchUp,
+    progress: Option<ProgressDuringFaults>,
 }
 
 /// Runs a scenario to its end, and checks the whole run. Also returns the committed entries that are lost.
@@ -183,6 +186,7 @@ pub(super) fn run(
         coverage: Coverage::default(),
         told: LastTraced::default(),
         catch_up: CatchUp::default(),
+        progress: ProgressDuringFaults::new(scenario),
     };
     let mut world = World::new(scenario, own, trace, recorder);
     let result =
@@ -199,7 +203,7 @@ pub(super) fn run(
         installs: world.committed.installs(),
         damaged: world.own.damaged,
         excused: world.nodes.iter().filter(|node| node.refuses_damaged_disk()).count() as u64,
-        scrutiny: world.own.applications.as_ref().map(|it| it.scrutiny).unwrap_or_default(),
+        scrutiny: world.scrutiny(),
         ..RunStats::default()
     };
     let mut coverage = coverage.clone().with_clocks(&true_time.clocks);
@@ -310,7 +314,8 @@ impl SimulationTest for QueueTest {
     }
 
     fn check_node(world: &mut World<Self>, node: u64) -> CheckResult {
-        world.check_node(node)
+        world.check_node(node)?;
+        world.check_progress()
     }
 
     fn on_fault(world: &mut World<Self>, fault: Fault) -> CheckResult {

@@ -207,6 +207,11 @@ impl World<'_, QueueTest> {
         if self.handshake(from, node) {
             let receiver = (NodeId(node), self.node(node).life);
             self.own.timeliness.on_message_received(self.now_us, from, receiver, &message)?;
+            if let (Some(rule), Body::Snapshot { meta, offset, .. }) =
+                (&mut self.own.progress, &message.body)
+            {
+                rule.on_chunk(node, message.term, meta.last.index, *offset);
+            }
             self.queue_input(node, NodeInput::Peer(from, message));
         }
         Ok(())
