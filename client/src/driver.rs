@@ -9,6 +9,8 @@
 
 mod batch_ids;
 mod denial;
+#[cfg(feature = "sim")]
+mod report;
 mod sequenced;
 mod unsequenced;
 
@@ -125,6 +127,8 @@ pub(crate) struct Driver {
     /// Whether any node has answered since the client was created.
     has_answer: bool,
     handles_gone: bool,
+    #[cfg(feature = "sim")]
+    number: u64,
 }
 
 impl Driver {
@@ -177,6 +181,8 @@ impl Driver {
             needs_publish: false,
             has_answer: false,
             handles_gone: false,
+            #[cfg(feature = "sim")]
+            number: crate::beliefs::next_client_number(),
         };
         (driver, ports)
     }
@@ -622,6 +628,8 @@ impl Future for Driver {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let now = Instant::now();
         self.run_event_loop_turn(cx, now);
+        #[cfg(feature = "sim")]
+        self.report_beliefs(now);
         if self.is_finished(now) {
             return Poll::Ready(());
         }

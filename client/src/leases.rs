@@ -79,7 +79,17 @@ impl Lease {
     pub(crate) fn renew(&self, asked_at: Instant) {
         if !self.is_lost() {
             lock(&self.renewed_at).iter_mut().for_each(|at| *at = asked_at);
+            #[cfg(feature = "sim")]
+            self.report_belief(None);
         }
+    }
+
+    #[cfg(feature = "sim")]
+    pub(crate) fn report_belief(&self, leased_until: Option<engine::hlc::Hlc>) {
+        let Some(since) = *lock(&self.renewed_at) else { return };
+        let (lease, duration) = (self.handle.0, self.duration);
+        let belief = crate::beliefs::LeaseBelief { lease, since, duration, leased_until };
+        crate::beliefs::report(|observer| observer.on_lease(&belief));
     }
 
     pub(crate) fn revoke(&self) {

@@ -40,6 +40,9 @@ pub mod ambiguity;
 mod api;
 mod attempts;
 mod backup;
+#[cfg(feature = "sim")]
+#[doc(hidden)]
+pub mod beliefs;
 mod connection;
 mod driver;
 mod entropy;

@@ -208,6 +208,11 @@ impl Peers {
         &self.view.nodes
     }
 
+    #[cfg(feature = "sim")]
+    pub(crate) fn view(&self) -> &ClusterView {
+        &self.view
+    }
+
     /// The connection events that polling has queued, oldest first, for the caller to drain.
     pub(crate) fn events(&mut self) -> &mut VecDeque<PeerEvent> {
         &mut self.events

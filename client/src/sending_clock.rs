@@ -65,7 +65,7 @@ impl SendTimestampClock {
         true
     }
 
-    fn estimated_time_range(&self, now: Now) -> Option<Claim> {
+    pub(crate) fn estimated_time_range(&self, now: Now) -> Option<Claim> {
         let ClusterTimeSample { claim, at } = self.told?;
         let (measured, by_wall) = (now.monotonic.since(at.monotonic), now.wall.since(at.wall));
         let is_sound = measured.0.abs_diff(by_wall.0) <= CLOCK_DIVERGENCE_MAX.0;

@@ -473,6 +473,21 @@ impl<T> Window<T> {
     }
 }
 
+#[cfg(feature = "sim")]
+impl<T> Window<T> {
+    pub(crate) fn belief(&self) -> crate::beliefs::SessionBelief<'_> {
+        let blocks = self.blocks.iter().map(|block| crate::beliefs::BlockBelief {
+            first: block.first,
+            count: block.count,
+            bytes: (!block.is_answered()).then_some(&block.bytes[..]),
+            is_in_flight: block.request.is_some(),
+            transmissions: block.transmissions,
+        });
+        let (id, acked_below, blocks) = (self.session, self.acked_below(), blocks.collect());
+        crate::beliefs::SessionBelief { id, acked_below, next: self.next, sent: self.sent, blocks }
+    }
+}
+
 impl<T> InFlightBlock<T> {
     fn is_answered(&self) -> bool {
         self.slots.is_empty()

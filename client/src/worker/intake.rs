@@ -202,6 +202,8 @@ impl<'a> Intake<'a> {
     fn hand_over(&mut self, delivery: Delivery, slot: OwnedSemaphorePermit, asked_at: Instant) {
         self.throttle.on_delivery();
         let lease = self.leases.insert(delivery.handle, self.options.lease, asked_at);
+        #[cfg(feature = "sim")]
+        lease.report_belief(Some(delivery.leased_until));
         let held = Held {
             id: delivery.message.id,
             attempt: delivery.attempt,

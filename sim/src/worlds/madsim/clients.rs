@@ -3,22 +3,27 @@
 //! Next: `real_nodes::clients` for the workload; `explain`, which checks the records.
 
 use super::calls::{Call, CallResult};
+use super::client_beliefs;
 use super::hosts::Subnet;
 use super::matching::is_refusal_of_lookup;
+use super::stagger::Stagger;
 use super::world::{SharedWorld, kind, options_with_clock};
 use crate::checkers::oracle::Rule;
 use crate::history::Action;
 use crate::history::request::Request;
+use crate::support::streams::Stream;
 use crate::trace::{Party, TraceEventKind, format};
 use crate::workloads::workload::is_intact;
 use crate::worlds::real_nodes::clients::{Caller, Clients};
 use crate::worlds::real_nodes::library::{self, LibraryCall};
+use crate::worlds::real_nodes::pause::pause_us;
 use crate::worlds::real_nodes::topics;
 use client::{CallError, Client, Options, ReadFrom, Rejected};
 use engine::access::ADMINISTRATOR;
+use engine::ids::Position;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim_tokio::time::Instant;
-use queues::{Command, Message, Precondition, Put, Reply, Transaction};
+use queues::{Command, Message, Precondition, Put, Reply, Sent, Transaction};
 use std::sync::Arc;
 
 /// Longest body, in bytes: madsim's TCP delivers one packet per millisecond, so a longer body would delay heartbeats.
@@ -32,7 +37,13 @@ pub(super) fn start(shared: &SharedWorld) -> (Arc<Clients<RecordingCaller>>, Vec
     let mut scenario = shared.lock().scenario.clone();
     scenario.workload.body_bytes_max = scenario.workload.body_bytes_max.min(BODY_BYTES_MAX);
     let (count, machines) = (scenario.workload.clients.min(CLIENTS_MAX), scenario.machines());
-    let caller = |client| RecordingCaller { shared: shared.clone(), client };
+    let retries = client_beliefs::check_from_now_on(shared);
+    let is_staggered = Stream::new(scenario.seed, "staggered calls").one_in(2);
+    let caller = |client| RecordingCaller {
+        shared: shared.clone(),
+        client,
+        stagger: is_staggered.then(|| Stagger::new(scenario.seed, client, retries.clone())),
+    };
     let clients = Clients::new(&scenario, count, caller);
     let hosts = clients.actors.iter().cloned().map(|actor| {
         Subnet::Clients.spawn_host(actor.number + 1, &format!("c{}", actor.number), move || {
@@ -53,6 +64,7 @@ pub(super) fn start(shared: &SharedWorld) -> (Arc<Clients<RecordingCaller>>, Vec
 pub(super) struct RecordingCaller {
     shared: SharedWorld,
     client: u64,
+    stagger: Option<Stagger>,
 }
 
 impl Caller for RecordingCaller {
@@ -70,7 +82,10 @@ impl Caller for RecordingCaller {
             call.request.change_messages(|it| it.from = format!("{ADMINISTRATOR}/{}", it.from));
         }
         if let Some(publishes) = pipelined_publishes(&call.request) {
-            return Box::pin(self.enqueue_all(client, publishes)).await;
+            return Box::pin(self.enqueue_publishes(client, publishes)).await;
+        }
+        if let Some(sends) = pipelined_sends(&call.request).filter(|_| self.stagger.is_some()) {
+            return Box::pin(self.enqueue_sends(client, sends.to_vec())).await;
         }
         let action = Action::of(call.request.clone(), call.from == ReadFrom::Stale);
         let number = self.record_call_start(&action, !call.wait.is_zero());
@@ -92,6 +107,13 @@ impl Caller for RecordingCaller {
             result.map(CallResult::Answered)
         };
         self.end_call(number, result)
+    }
+
+    async fn pause(&self, span_us: u64) {
+        match &self.stagger {
+            Some(stagger) => stagger.pause_until_retry(span_us).await,
+            None => pause_us(span_us).await,
+        }
     }
 
     /// Kills and restarts the client's process. The outcomes of its pending calls stay unknown.
@@ -121,34 +143,73 @@ fn pipelined_publishes(request: &Request) -> Option<Vec<Put>> {
     (is_pipelined && first.message.id.0[15].is_multiple_of(2)).then(|| it.put.clone())
 }
 
+/// A quarter of the sends of several messages to one queue stand for as many pipelined sends.
+fn pipelined_sends(request: &Request) -> Option<&[Message]> {
+    let Request::Command(Command::Send { messages }) = request else { return None };
+    let [first, _, ..] = &messages[..] else { return None };
+    let is_for_one_queue = messages.iter().all(|it| it.to == first.to);
+    (is_for_one_queue && first.id.0[15].is_multiple_of(4)).then_some(messages)
+}
+
 impl RecordingCaller {
     /// Enqueues each publish without waiting for the one before, and checks that they take effect in that order. Returns
     /// no reply, because they are separate calls.
-    async fn enqueue_all(&self, client: &Client, publishes: Vec<Put>) -> Option<Reply> {
+    async fn enqueue_publishes(&self, client: &Client, publishes: Vec<Put>) -> Option<Reply> {
         let (topic, mut pending) = (client.topic(&publishes[0].message.to), Vec::new());
         for put in publishes {
             let mut own = Transaction::default();
             own.put.push(put.clone());
-            let number =
-                self.record_call_start(&Action::of(Request::Transaction(own), false), false);
+            let number = self.begin_pipelined(Request::Transaction(own)).await;
             pending.push((number, topic.enqueue(vec![(put.message.into(), put.options)]).await));
         }
         let mut last = None;
         for (number, enqueued) in pending {
             let result = async { enqueued?.await }.await;
-            let stored =
-                result.iter().flatten().map(|it| it.accepted.sent).find(|it| !it.duplicate);
-            if let Some(position) = stored.map(|it| it.receipt.position)
-                && let Some(earlier) = last.replace(position).filter(|earlier| *earlier > position)
-            {
-                let what = format!(
-                    "call {number} publishes at {position}, and was enqueued after {earlier}"
-                );
-                self.shared.lock().report_violation(Rule::QueueOrder, what);
-            }
+            self.check_order(number, result.iter().flatten().map(|it| it.accepted.sent), &mut last);
             self.end_call(number, topics::transaction_reply(result).map(CallResult::Answered));
         }
         None
+    }
+
+    /// Like [`enqueue_publishes`](Self::enqueue_publishes), for sends.
+    async fn enqueue_sends(&self, client: &Client, messages: Vec<Message>) -> Option<Reply> {
+        let (queue, mut pending) = (client.queue(&messages[0].to), Vec::new());
+        for message in messages {
+            let own = Command::Send { messages: vec![message.clone()] };
+            let number = self.begin_pipelined(own.into()).await;
+            pending.push((number, queue.enqueue(vec![(message.into(), Default::default())]).await));
+        }
+        let mut last = None;
+        for (number, enqueued) in pending {
+            let result = async { enqueued?.await }.await;
+            self.check_order(number, result.iter().flatten().map(|it| it.sent), &mut last);
+            self.end_call(number, library::send_reply(result).map(CallResult::Answered));
+        }
+        None
+    }
+
+    /// Waits for the moment of a pipeline's next call, records its start, and returns its number.
+    async fn begin_pipelined(&self, request: Request) -> usize {
+        if let Some(stagger) = &self.stagger {
+            stagger.pause_within_pipeline().await;
+        }
+        self.record_call_start(&Action::of(request, false), false)
+    }
+
+    /// Checks that a pipelined call has stored its message after the `last` one of its pipeline.
+    fn check_order(
+        &self,
+        number: usize,
+        mut sent: impl Iterator<Item = Sent>,
+        last: &mut Option<Position>,
+    ) {
+        if let Some(position) = sent.find(|it| !it.duplicate).map(|it| it.receipt.position)
+            && let Some(earlier) = last.replace(position).filter(|earlier| *earlier > position)
+        {
+            let what =
+                format!("call {number} is stored at {position}, and was enqueued after {earlier}");
+            self.shared.lock().report_violation(Rule::QueueOrder, what);
+        }
     }
 
     /// Records how a call has ended, and returns its reply.

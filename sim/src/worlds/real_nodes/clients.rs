@@ -53,6 +53,11 @@ pub(crate) trait Caller: Send + Sync + 'static {
         call: LibraryCall,
     ) -> impl Future<Output = Option<Reply>> + Send;
 
+    /// Waits before the next call, for at most this long.
+    fn pause(&self, span_us: u64) -> impl Future<Output = ()> + Send {
+        pause_us(span_us)
+    }
+
     /// Kills and restarts the client's process, if it has one of its own. Returns whether it did.
     fn restart(&self) -> bool {
         false
@@ -78,7 +83,7 @@ impl<C: Caller> WorkloadClient<C> {
         let mut connection = None;
         loop {
             let span_us = lock(&self.generator).draw_pause_us();
-            pause_us(span_us).await;
+            self.caller.pause(span_us).await;
             if self.is_stopped.load(Relaxed) {
                 return;
             }

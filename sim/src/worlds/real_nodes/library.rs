@@ -12,8 +12,8 @@ use client::{
 use engine::hlc::Hlc;
 use engine::ids::LeaseToken;
 use queues::{
-    Action, Browsed, Command, Delivered, Inquiry, Invalid, LeaseRef, Message, Operation, Outcome,
-    Precondition, Query, Reply, SendOptions, TopicInquiry,
+    Accepted, Action, Browsed, Command, Delivered, Inquiry, Invalid, LeaseRef, Message, Operation,
+    Outcome, Precondition, Query, Reply, SendOptions, TopicInquiry,
 };
 use std::time::Duration;
 
@@ -108,11 +108,7 @@ async fn command(
         {
             let queue = client.queue(&messages[0].to);
             let all = messages.into_iter().map(|it| (it.into(), SendOptions::default()));
-            match queue.send_many(all.collect()).await {
-                Ok(all) if all.len() == 1 => Ok(Reply::SentOne(all[0].sent)),
-                Ok(all) => Ok(Reply::SentMany(all.iter().map(|it| it.sent).collect())),
-                Err(error) => operations::reply(Err(error), &[]),
-            }
+            send_reply(queue.send_many(all.collect()).await)
         }
         Command::Send { messages } => {
             let sent = client.send_many(messages.into_iter().map(Into::into).collect()).await;
@@ -145,6 +141,15 @@ async fn command(
         Command::Purge { .. } | Command::Configure { .. } => client.submit_command(command).await,
     };
     reply.or_else(|error| Ok(Outcome::Full(Box::new(error.full().ok_or(error)?)).to_reply()))
+}
+
+/// The reply to a send without options.
+pub(crate) fn send_reply(result: Result<Vec<Accepted>, QueueError>) -> Result<Reply, CallError> {
+    match result {
+        Ok(all) if all.len() == 1 => Ok(Reply::SentOne(all[0].sent)),
+        Ok(all) => Ok(Reply::SentMany(all.iter().map(|it| it.sent).collect())),
+        Err(error) => operations::reply(Err(error), &[]),
+    }
 }
 
 /// A history records the error of a command as a [`CallError`].
