@@ -5,7 +5,9 @@
 
 use super::physics::has_performance_model;
 use super::{Admin, EngineSettings, Fault, Scenario, TimedFault, Workload};
+use crate::support::releases::PREVIOUS_LEVEL;
 use crate::support::streams::Stream;
+use std::collections::BTreeSet;
 
 /// Longest fault phase, in milliseconds.
 const FAULTS_MS_MAX: u64 = 10_000;
@@ -45,7 +47,9 @@ impl Scenario {
             }
             0 => Self::with_random_faults(seed, stream),
             1 => Self::without_faults(seed, stream, 10_000).with_node_isolations(stream),
-            2 => Self::without_faults(seed, stream, 10_000).with_rolling_restart(stream),
+            2 => Self::without_faults(seed, stream, 10_000)
+                .with_rolling_restart(stream)
+                .with_upgrade(),
             _ => Self::without_faults(seed, stream, 8_000),
         };
         scenario.healing_ms = CONVERGENCE_TIMEOUT_MS;
@@ -73,6 +77,12 @@ impl Scenario {
     #[must_use]
     pub fn has_topic(&self) -> bool {
         Stream::new(self.seed, "topic").one_in(3)
+    }
+
+    /// Whether the gateway runner may add a client that varies the options of its calls.
+    #[cfg(feature = "sim")]
+    pub(crate) fn has_varied_options(&self) -> bool {
+        Stream::new(self.seed, "varied options").one_in(2)
     }
 
     /// Among how many edges each gateway spreads its connections.
@@ -171,6 +181,20 @@ impl Scenario {
             self.add(at_ms, Fault::Stop { node });
             self.add(at_ms + stream.between(1, 1_000), Fault::Restart { node });
             at_ms += STOP_INTERVAL_MS + stream.between(0, 1_000);
+        }
+        self
+    }
+
+    /// In half of the seeds, the nodes that stop begin with the last release, so the feature level rises under load once
+    /// the last has restarted. Otherwise the seed chooses the builds, as in the other worlds.
+    fn with_upgrade(mut self) -> Self {
+        let stopped = BTreeSet::from_iter(self.faults.iter().filter_map(|timed| {
+            if let Fault::Stop { node } = timed.fault { Some(node) } else { None }
+        }));
+        if Stream::new(self.seed, "gateway upgrade").one_in(2) {
+            for node in stopped {
+                self.add(0, Fault::OldBuild { node, level: PREVIOUS_LEVEL, starts: 1 });
+            }
         }
         self
     }

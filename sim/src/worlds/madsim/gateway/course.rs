@@ -5,11 +5,11 @@ use super::super::course::RunningCluster;
 use super::super::faults::Faults;
 use super::super::hosts::Subnet;
 use super::super::world::{SharedWorld, World};
-use super::super::{process, time_servers};
+use super::super::{client_beliefs, process, time_servers};
 use super::context::{Context, Phase};
 use super::sdk::{ClientBehaviour, HttpApi, Sdk};
 use super::workload::Workload;
-use super::{balancer, crowd, fan_out, greedy, judge};
+use super::{balancer, crowd, fan_out, greedy, judge, options};
 use crate::checkers::outcome::Outcome;
 use crate::scenario::Scenario;
 use crate::support::streams::Stream;
@@ -24,6 +24,7 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Outcome {
     let shared = SharedWorld::new(scenario.clone(), trace);
     shared.lock().has_gateways = true;
     shared.lock().secret = is_secured(&scenario).then(|| Secret::from([5; 32]));
+    client_beliefs::check_from_now_on(&shared);
     let nodes = process::start_all(&shared);
     let context = Context::new(&shared);
     let hosts = start_clients(&context, &scenario);
@@ -55,6 +56,14 @@ fn is_secured(scenario: &Scenario) -> bool {
     Stream::new(scenario.seed, "secured").one_in(4) && scenario.streams.window_bytes == 0
 }
 
+/// That client's requests are too large for slow links, and its model has no wrong clocks.
+fn has_options_client(context: &Context, scenario: &Scenario) -> bool {
+    scenario.has_varied_options()
+        && !scenario.performance_model().is_enabled()
+        && !scenario.has_clock_faults()
+        && !context.shared.lock().time_servers.can_mislead()
+}
+
 /// Starts the workload's clients, the client that creates and drains the queues, the clients that overload a gateway,
 /// and the load balancer. Returns their hosts.
 fn start_clients(context: &Context, scenario: &Scenario) -> Vec<NodeHandle> {
@@ -68,6 +77,11 @@ fn start_clients(context: &Context, scenario: &Scenario) -> Vec<NodeHandle> {
         let publishers = host(count + 2);
         workers.push(publishers.spawn(fan_out::run(workload.clone(), count + 2)));
         hosts.push(publishers);
+    }
+    if has_options_client(context, scenario) {
+        let (number, host) = (count + 5, host(count + 5));
+        workers.push(host.spawn(options::run(context.clone(), number)));
+        hosts.push(host);
     }
 
     let (owner, greedy) = (host(count), host(count + 1));

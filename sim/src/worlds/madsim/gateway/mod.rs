@@ -5,7 +5,7 @@
 //! not read never blocks the gateway's writes.
 //!
 //! Next: `course` for the phases of a run, `workload` and `fan_out` for what clients ask, `sdk` for how they ask it, `history` for
-//! what is recorded, `judge` for the rules. The `tour` has seeds of its own.
+//! what is recorded, `judge` for the rules. `options` is a client with a model of its own, and the `tour` has seeds of its own.
 
 mod balancer;
 mod context;
@@ -17,6 +17,7 @@ mod greedy;
 mod history;
 mod http;
 mod judge;
+mod options;
 mod plain;
 mod sdk;
 mod signature;

@@ -261,15 +261,7 @@ impl Sdk {
                     request.header("amz-sdk-request", format!("attempt={attempt}; max={max}"));
             }
         }
-        let now_ms = (EPOCH_US + self.context.now_us()) / 1_000;
-        match pass {
-            // The administrator's token also serves as the secret key for signing.
-            Some(pass) => {
-                let access_key = format!("{ACCESS_KEY_PREFIX}{}", pass.user);
-                signature::sign(request, service, &access_key, &pass.token(), now_ms)
-            }
-            None => signature::sign(request, service, "any", "any", now_ms),
-        }
+        signed(&self.context, request, service)
     }
 
     fn reply(&self, call: &Call, response: &Response) -> Option<Reply> {
@@ -314,7 +306,20 @@ impl Sdk {
     }
 }
 
+/// Signs a request to SQS or SNS, in a secured cluster as the administrator.
+pub(super) fn signed(context: &Context, request: Request, service: &str) -> Request {
+    let now_ms = (EPOCH_US + context.now_us()) / 1_000;
+    match &context.pass {
+        // The administrator's token also serves as the secret key for signing.
+        Some(pass) => {
+            let access_key = format!("{ACCESS_KEY_PREFIX}{}", pass.user);
+            signature::sign(request, service, &access_key, &pass.token(), now_ms)
+        }
+        None => signature::sign(request, service, "any", "any", now_ms),
+    }
+}
+
 /// Whether an SDK repeats a request that got this status.
-const fn is_transient(status: u16) -> bool {
+pub(super) const fn is_transient(status: u16) -> bool {
     matches!(status, 408 | 429 | 503 | 504 | 507)
 }

@@ -247,7 +247,7 @@ fn number(value: &Value) -> Option<u64> {
 }
 
 /// Converts the result in an XML response to the JSON protocol's form; null for an action without a result.
-fn parse_xml_result(xml: &str) -> Option<Value> {
+pub(super) fn parse_xml_result(xml: &str) -> Option<Value> {
     let (_, root) = xml.split_once("Response ")?;
     let members = read_element(&mut root.split_once('>')?.1)?;
     let mut members = members.as_object()?.iter();
@@ -262,6 +262,8 @@ fn read_element(rest: &mut &str) -> Option<Value> {
         let name;
         (name, *rest) = tag.split_once('>')?;
         if name.starts_with('/') {
+            // XML parsers turn a literal carriage return into a line feed.
+            let text = text.replace('\r', "\n").replace("&#13;", "\r");
             let text = text.replace("&lt;", "<").replace("&gt;", ">").replace("&quot;", "\"");
             return Some(if members.is_empty() {
                 text.replace("&amp;", "&").into()
@@ -272,6 +274,7 @@ fn read_element(rest: &mut &str) -> Option<Value> {
         let value = read_element(rest)?;
         let list = match name {
             "Message" if value.is_object() => "Messages",
+            "member" => "members",
             "BatchResultErrorEntry" => "Failed",
             _ if name.ends_with("ResultEntry") => "Successful",
             "Attribute" | "MessageAttribute" => {
