@@ -125,11 +125,6 @@ const EXCLUSIONS: &[(Ingredient, &[Ingredient], &str)] = {
             &[Applications, Workload(Tour)],
             "its clients are those of `operations`; the tests of `posthaste` run applications on real nodes",
         ),
-        (
-            In(World::Gateway),
-            &[Faults(Upgrades)],
-            "the gateway of an older release is not modelled",
-        ),
         (Faults(PerformanceModel), &[Faults(Upgrades)], "each has a range of seeds of its own"),
     ]
 };
@@ -269,7 +264,7 @@ mod tests {
     use engine::ids::NodeId;
 
     fn ingredients(world: World, scenario: &Scenario) -> Vec<Ingredient> {
-        let is_old = |node| world != World::Gateway && scenario.level(NodeId(node), 1) < LEVEL_MAX;
+        let is_old = |node| scenario.level(NodeId(node), 1) < LEVEL_MAX;
         let classes = (scenario.faults.iter().filter_map(|timed| timed.fault.class()))
             .chain((scenario.admin.pause_ms > 0).then_some(FaultClass::Membership))
             .chain((1..=scenario.nodes).any(is_old).then_some(FaultClass::Upgrades));

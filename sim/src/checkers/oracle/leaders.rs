@@ -54,6 +54,12 @@ impl Leaders {
         Ok(())
     }
 
+    /// The node that leads or has led a term.
+    #[must_use]
+    pub fn of_term(&self, term: Term) -> Option<NodeId> {
+        self.by_term.get(&term).map(|(node, _)| *node)
+    }
+
     /// The number of terms that had a leader.
     #[must_use]
     pub fn count(&self) -> usize {

@@ -206,7 +206,10 @@ impl Simulation {
         let cluster = Cluster::new(&shared);
         let nodes = match &service {
             Some(service) => service::start_all(&shared, &cluster, service),
-            None => process::start_all(&shared),
+            None => {
+                super::client_beliefs::check_from_now_on(&shared);
+                process::start_all(&shared)
+            }
         };
         let admin = Admin::start(&shared);
         time_servers::start(&shared);

@@ -33,7 +33,7 @@ impl World {
             return self.try_allow_volume_damage(node, how);
         }
         // Raising the cluster's feature level needs all members, and a node with a damaged disk may refuse to start.
-        if (self.has_gateways || self.scenario.has_applications()) && self.agreed < LEVEL_MAX {
+        if self.scenario.has_applications() && self.agreed < LEVEL_MAX {
             return false;
         }
         let Machine { disk, stream, .. } = self.machine(node);

@@ -311,7 +311,7 @@ impl Faults {
         for node in 1..=self.nodes.len() as u64 {
             let (id, life, process) =
                 self.with_machine(node, |it| (it.id, it.life, it.process.clone()));
-            let level = self.shared.lock().supported_level(id, life);
+            let level = self.shared.lock().scenario.level(id, life);
             let is_too_old = level < self.shared.lock().agreed;
             if is_too_old && process == ProcessState::Running {
                 self.kill(node);

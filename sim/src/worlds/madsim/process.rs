@@ -52,7 +52,7 @@ async fn run_node(shared: SharedWorld, node: u64) {
             world.machines[node_index(node)].start_incarnation(&world.scenario, now_us);
         let life = world.machine(node).life;
         let mut options = RunOptions::default();
-        options.level_max = world.supported_level(NodeId(node), life);
+        options.level_max = world.scenario.level(NodeId(node), life);
         options.threads =
             Stream::decision(world.scenario.seed, "edges", [node, life]).rng().random_range(0..=2);
         options.time_servers = time_servers::server_addresses(world.time_servers.len());

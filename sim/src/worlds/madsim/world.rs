@@ -229,12 +229,6 @@ impl World {
         &mut self.machines[node_index(node)]
     }
 
-    /// The highest cluster level (protocol version) that a node supports in the given incarnation. Runs with gateways
-    /// use no old builds, because those have no gateway.
-    pub(super) fn supported_level(&self, node: NodeId, life: u64) -> u16 {
-        if self.has_gateways { LEVEL_MAX } else { self.scenario.level(node, life) }
-    }
-
     /// Gives a stopped machine the detached volume at `place`, or else an empty one.
     pub(super) fn swap_volume(&mut self, node: u64, place: Option<usize>) {
         let (now_us, at) = (self.now_us(), node_index(node));
