@@ -7,13 +7,14 @@
 //! leader's work; `engine` applies what becomes committed.
 
 use super::message::{AppendOutcome, Body, Standing};
-use super::progress::Progress;
+use super::progress::{Flow, Progress};
 use super::role::{Leader, Reads, Role};
 use super::{Output, Raft};
 use crate::ids::{LogIndex, LogPosition, NodeId};
 use crate::probes;
 use crate::record::Record;
 use crate::time::Micros;
+use crate::time::stall::{SERVICE_PATIENCE, Work};
 use alloc::vec::Vec;
 
 impl Raft {
@@ -69,7 +70,7 @@ impl Raft {
         let is_heartbeat_due = role.heartbeat_at <= now;
         if is_heartbeat_due {
             role.heartbeat_at = now + self.settings.heartbeat_interval;
-            if !self.hears_quorum(now) {
+            if !self.hears_quorum(now) || self.is_in_the_way(now) {
                 return self.become_follower(self.term, None, now, out);
             }
         }
@@ -107,6 +108,33 @@ impl Raft {
     fn hears_quorum(&self, now: Micros) -> bool {
         let heard_at = self.quorum_of(now, Micros::ZERO, |progress| progress.responded_at);
         now.since(heard_at) <= self.quorum_timeout(now)
+    }
+
+    /// Deviates from thesis §6.2, where any answer counts: members whose disks hang still answer. If they keep this leader
+    /// from committing, its other followers would refuse their votes to members that it does not reach, and with which they
+    /// may be a quorum.
+    fn is_in_the_way(&mut self, now: Micros) -> bool {
+        let Role::Leader(role) = &self.role else { return false };
+        let (commit, durable) = (self.commit_index, self.log.durable_index());
+        let timeout = self.settings.election_timeout;
+        let can_store = |is_fit: bool, stored: LogIndex| is_fit || stored > commit;
+        let is_blocked = commit < self.log.last_index()
+            && !self.quorum_of(can_store(self.is_fit, durable), false, |it| {
+                it.is_near(timeout, now) && can_store(it.standing.is_fit, it.match_index)
+            })
+            && self
+                .quorum_of(false, false, |it| !it.is_near(timeout, now) || it.match_index > commit);
+        let stored = role.followers.iter().map(|(_, it)| match &it.flow {
+            Flow::Snapshot(sending) => sending.acked,
+            Flow::Probe | Flow::Replicate(_) => it.match_index.0,
+        });
+        let point = is_blocked.then(|| (self.term, stored.fold(commit.0, u64::wrapping_add)));
+        self.timing.blocked.observe(point, now);
+        let patience = Work::Write.patience(timeout, &self.timing.persists).max(SERVICE_PATIENCE);
+        let is_in_the_way = self.timing.blocked.has_lasted(patience, now);
+        probes::Probe("a leader steps down because the disks of its quorum hang")
+            .hit_if(is_in_the_way);
+        is_in_the_way
     }
 
     /// The greatest value that a quorum has reached, where this member has reached `own`.

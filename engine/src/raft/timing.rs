@@ -5,7 +5,7 @@
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits::{ELECTION_TIMEOUT_DEFAULT, ROUND_TRIP_MAX};
 use crate::time::Micros;
-use crate::time::stall::DiskLatency;
+use crate::time::stall::{DiskLatency, Wait};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
@@ -72,6 +72,8 @@ pub(super) struct Timing {
     pub(super) pre_vote: Option<PreVoteGrant>,
     /// When this member last gave up leadership because its reads hung.
     pub(super) resigned_at: Option<Micros>,
+    /// A leader's wait for a quorum with working disks: its term, and a sum that grows with whatever a member stores.
+    pub(super) blocked: Wait<(Term, u64)>,
 }
 
 /// Counts how often the others have committed a leader's whole log since its own disk last stored an entry. A follower
@@ -122,6 +124,7 @@ impl Timing {
             commit_rounds: CommitRounds::default(),
             pre_vote: None,
             resigned_at: None,
+            blocked: Wait::default(),
         }
     }
 
