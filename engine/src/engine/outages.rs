@@ -43,19 +43,26 @@ impl<S: StateMachine> Engine<S> {
                     && self.raft.last_index() == self.applied_index
                     && (now.monotonic.since(seen_at) >= SERVICE_PATIENCE || self.is_tick_due(now))
         };
-        self.append_noop_if(self.outages.unmarked_at.is_some_and(is_due), now);
+        let has_stalled = self.outages.unmarked_at.is_some_and(is_due);
+        // A further entry would delay a transfer, and the successor marks the outage anyway.
+        let is_transferring = self.raft.transferring_to().is_some();
+        self.append_noop_if(
+            (has_stalled || self.has_missed_deadline(now)) && !is_transferring,
+            now,
+        );
     }
 
     /// A batch may fill up before the turn in which this member is elected, or wakes from a freeze.
     pub(super) fn append_noop_before_batch(&mut self, now: Now) {
         self.watch_for_stalls(now, self.was_frozen(now));
-        self.append_noop_if(self.outages.unmarked_at.is_some(), now);
+        let has_stalled = self.outages.unmarked_at.is_some() || self.has_missed_deadline(now);
+        crate::probes::Probe("a stalled leader appends a batch after a transfer has begun")
+            .hit_if(has_stalled && self.raft.transferring_to().is_some());
+        self.append_noop_if(has_stalled, now);
     }
 
     fn append_noop_if(&mut self, has_stalled: bool, now: Now) {
-        let marks_stall = (has_stalled || self.has_missed_deadline(now))
-            && self.agreement().level >= LEVEL_DELIVERY_CONTRACT
-            && self.raft.transferring_to().is_none();
+        let marks_stall = has_stalled && self.agreement().level >= LEVEL_DELIVERY_CONTRACT;
         if marks_stall || self.raft.wants_first_entry() {
             (self.outages.unmarked_at, self.outages.marked_at) = (None, Some(now.monotonic));
             let previous = self.previous_term_to_record();
