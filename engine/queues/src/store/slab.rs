@@ -238,6 +238,7 @@ impl SlotAllocator {
     /// Reserves up to 64 consecutive free numbers.
     fn reserve_range(&mut self) -> (u32, u32) {
         let max = if self.is_restoring { CHUNK_LEN as u32 } else { SLOTS_PER_CHUNK_MAX.get() };
+        assert!(max <= CHUNK_LEN as u32);
         while let Some(&chunk) = self.partial.last() {
             let used = &mut self.chunks[chunk as usize];
             if used.count > 0 && !SLOTS_PER_CHUNK_MAX.note_if(used.count >= max) {

@@ -115,6 +115,7 @@ impl<'a, D: Disk> Rescue<'a, D> {
         let in_log = recovered.memberships.last().map(|(_, membership)| membership.clone());
         let membership = in_log
             .or_else(|| meta.map(|meta| meta.membership.1.clone()))
+            .filter(|it| !it.members().is_empty())
             .unwrap_or_else(|| Membership::founding(identity.members.clone()));
         let term = recovered.term_runs.last().map_or(Term::ZERO, |(_, term)| *term);
         let findings = Findings {
