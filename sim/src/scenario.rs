@@ -306,6 +306,9 @@ pub enum ScenarioError {
         /// The allowed range, in words.
         range: &'static str,
     },
+    /// A lowered bound is unknown, or outside its range.
+    #[error("{0}")]
+    Bound(String),
 }
 
 /// The cluster that all simulated nodes belong to.

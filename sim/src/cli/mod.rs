@@ -43,8 +43,13 @@ impl FromStr for ScenarioSource {
     type Err = std::convert::Infallible;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Ok(text.parse().map_or_else(|_| Self::File(text.into()), Self::Seed))
+        Ok(parse_seed(text).map_or_else(|| Self::File(text.into()), Self::Seed))
     }
+}
+
+/// Digits may be grouped, as in the manual.
+fn parse_seed(text: &str) -> Option<u64> {
+    text.replace([',', '_'], "").parse().ok()
 }
 
 impl fmt::Display for ScenarioSource {
@@ -64,6 +69,9 @@ impl ScenarioSource {
     pub fn scenario(&self, world: World) -> Result<Scenario, String> {
         match self {
             Self::Seed(seed) => Ok(world.draw(*seed)),
+            Self::File(file) if !file.exists() && run::parse_seeds(&self.argument()).is_ok() => {
+                Err(format!("{self} is a range of seeds; run it with `sim run --seeds {self}`"))
+            }
             Self::File(file) => read_scenario(file, world),
         }
     }

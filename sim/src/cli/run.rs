@@ -90,7 +90,7 @@ pub fn run(arguments: Arguments) -> Result<bool, String> {
         if arguments.subject.is_none() {
             print_line(&totals.summary_line());
         }
-        print_line(&totals.work_summary(wall_s));
+        print_line(&totals.work_summary(arguments.world, wall_s));
         totals.clock_accuracy_summary().map(|clocks| print_line(&clocks));
         if arguments.subject.is_none() {
             print_line(&totals.describe_unreached_bounds(arguments.world));
@@ -106,8 +106,8 @@ pub fn run(arguments: Arguments) -> Result<bool, String> {
 pub(super) fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
     let wrong = || format!("{text:?} is not a range of seeds; write it as 0..1000");
     let (from, to) = text.split_once("..").ok_or_else(wrong)?;
-    let from = from.parse().map_err(|_| wrong())?;
-    let to = to.parse().map_err(|_| wrong())?;
+    let from = super::parse_seed(from).ok_or_else(wrong)?;
+    let to = super::parse_seed(to).ok_or_else(wrong)?;
     if from < to { Ok(from..to) } else { Err(wrong()) }
 }
 
@@ -179,12 +179,15 @@ impl Totals {
     }
 
     /// A readable summary of how much was simulated in `wall_s` seconds of real time.
-    fn work_summary(&self, wall_s: f64) -> String {
+    fn work_summary(&self, world: World, wall_s: f64) -> String {
         let RunStats { events, simulated_us, operations, answered, .. } = self.counts;
-        format!(
-            "  {} simulated s in {wall_s:.1} s; {events} events; {operations} operations, {answered} answered",
-            simulated_us / 1_000_000
-        )
+        let work =
+            format!("  {} simulated s in {wall_s:.1} s; {events} events", simulated_us / 1_000_000);
+        // Elsewhere, only some workloads count their answers.
+        if answered == 0 && world != World::Lockstep {
+            return work;
+        }
+        format!("{work}; {operations} operations, {answered} answered")
     }
 
     /// All totals as one line of JSON.
@@ -317,6 +320,10 @@ fn run_one(
     let runner = world.runner()?;
     let scenario = workloads.scenario(subject, world)?;
     let again = workloads.arguments(&subject.argument());
+    let late = scenario.faults.iter().filter(|it| it.at_ms > scenario.faults_ms);
+    for timed in late.filter(|_| matches!(subject, ScenarioSource::File(_))) {
+        eprintln!("skipped, because {} ms is after faults_ms: {}", timed.at_ms, timed.fault);
+    }
     let outcome = sweep::run_guarded(&scenario, runner);
     if json {
         print_line(&verdict_json(&outcome));
@@ -352,6 +359,14 @@ mod tests {
         assert_eq!(run_line(&["run", "5"]), Ok(true));
         let advice = run_line(&["run"]).expect_err("nothing is run");
         assert!(advice.contains("--seeds 0..100") && advice.contains("sim run 5"), "{advice}");
+    }
+
+    #[test]
+    fn seeds_are_read_as_the_manual_prints_them() {
+        assert_eq!(parse_seeds("1,000..1_002"), Ok(1_000..1_002));
+        assert!(matches!("8,000,000,000".parse(), Ok(ScenarioSource::Seed(8_000_000_000))));
+        let advice = run_line(&["run", "0..3"]).expect_err("it is no file");
+        assert!(advice.contains("sim run --seeds 0..3"), "{advice}");
     }
 
     #[test]

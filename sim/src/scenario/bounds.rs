@@ -3,7 +3,7 @@
 //! Each bound has its own random stream, so adding a bound does not change the others' values. Next: `engine::limits::bound`.
 
 use super::topics::TOPIC_CAPACITY_BOUNDS;
-use super::{Fault, Scenario, ScenarioError, TimedFault, check_range};
+use super::{Fault, Scenario, ScenarioError, TimedFault};
 use crate::hardware::damage::Decay;
 use crate::support::bounds;
 use crate::support::streams::Stream;
@@ -107,13 +107,14 @@ impl Scenario {
 
     pub(super) fn check_bounds(&self) -> Result<(), ScenarioError> {
         for (name, value) in self.lowered_bounds() {
-            let field = "the value of a lowered bound";
-            let Some(bound) = bounds::find_by_name(name) else {
-                let range = "that of a bound whose name `sim run --coverage FILE` lists";
-                return Err(ScenarioError::Range { field, value, range });
+            let Some(&BoundDeclaration { lowest, default, .. }) = bounds::find_by_name(name) else {
+                let advice = "`sim run SEED --coverage FILE` lists their names";
+                return Err(ScenarioError::Bound(format!("no bound is named {name}; {advice}")));
             };
-            let range = "from the bound's `lowest` to its default";
-            check_range(bound.name, value, bound.lowest..=bound.default, range)?;
+            if !(lowest..=default).contains(&value) {
+                let what = format!("{name} is {value}; it must be {lowest} to {default}");
+                return Err(ScenarioError::Bound(what));
+            }
         }
         Ok(())
     }

@@ -3,7 +3,8 @@
 use super::tape::Tape;
 use super::{
     Admin, DiskSettings, EngineSettings, EventLoopScheduling, Fault, Network, Scenario,
-    ScenarioError, TcpFaultSettings, TimedFault, Workload, WorkloadKind, World, seed_ranges,
+    ScenarioError, TcpFaultSettings, TimedFault, Workload, WorkloadKind, World, check_range,
+    seed_ranges,
 };
 use serde::{Deserialize, Serialize};
 
@@ -93,12 +94,41 @@ impl Scenario {
         let file: ScenarioFile =
             toml::from_str(text).map_err(|error| ScenarioError::from(error).to_string())?;
         world.check_workloads(&file.workloads)?;
-        let scenario = file.into_scenario(world);
-        scenario.check().map_err(|error| error.to_string())?;
+        let mut scenario = file.into_scenario(world);
+        scenario.check().and_then(|()| scenario.check_for(world)).map_err(|it| it.to_string())?;
+        // It fills the cluster first, which would take gigabytes.
+        let is_limited = scenario.lowered_bounds().any(|(name, _)| name == "STATE_BYTES_MAX");
+        if scenario.runs(WorkloadKind::Pipeline) && !is_limited {
+            scenario.lower_bound_to("STATE_BYTES_MAX", 48 << 10);
+        }
         if scenario.tape.is_some() && matches!(world, World::Madsim | World::Gateway) {
             return Err(format!("the {} world cannot follow a `[script]`", world.name()));
         }
         Ok(scenario)
+    }
+
+    /// Checks what its workloads and its world need, and every generated scenario has.
+    fn check_for(&self, world: World) -> Result<(), ScenarioError> {
+        if self.runs(WorkloadKind::Disasters) {
+            check_range("nodes", self.nodes, 6..=6, "6 for `disasters`, three at each site")?;
+            check_range("spares", self.spares, 0..=0, "0 for `disasters`")?;
+        }
+        if self.workloads().into_iter().any(WorkloadKind::is_supervised) {
+            let range = "0, because this workload has an operator of its own";
+            check_range("admin.pause_ms", self.admin.pause_ms, 0..=0, range)?;
+        }
+        let (least_ms, range) = match world {
+            World::Madsim | World::Gateway => {
+                (5, "at least 5 here, where each timer takes a millisecond")
+            }
+            World::Lockstep | World::Processes => (1, "at least 1"),
+        };
+        check_range(
+            "engine.heartbeat_interval_ms",
+            self.engine.heartbeat_interval_ms,
+            least_ms..,
+            range,
+        )
     }
 
     /// Writes a scenario file, which [`parse`](Self::parse) reads back to the same value.
@@ -181,5 +211,29 @@ mod tests {
     fn a_file_is_refused_by_a_world_that_cannot_run_its_workload() {
         let error = parse(World::Lockstep, "seed = 1\nworkloads = ['tour']").expect_err("no HTTP");
         assert!(error.contains("`tour` cannot be combined with the lockstep world"), "{error}");
+        assert!(error.ends_with("use --world gateway"), "{error}");
+    }
+
+    #[test]
+    fn settings_that_a_workload_or_world_cannot_run_are_refused_by_name() {
+        let bound = |name| {
+            format!("faults = [{{ at_ms = 0, fault = 'lower_bound', name = '{name}', value = 0 }}]")
+        };
+        for (text, cause) in [
+            ("workloads = ['disasters']", "nodes is 3; it must be 6"),
+            ("workloads = ['volumes']\nadmin.pause_ms = 400", "admin.pause_ms is 400"),
+            ("engine.heartbeat_interval_ms = 1", "heartbeat_interval_ms is 1"),
+            (&bound("DROPS_MAX"), "no bound is named DROPS_MAX"),
+            (&bound("MOVES_PER_ENTRY_MAX"), "MOVES_PER_ENTRY_MAX is 0; it must be 1 to 4096"),
+        ] {
+            let error = parse(World::Madsim, &format!("seed = 1\n{text}")).expect_err(text);
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_pipeline_gets_a_cluster_that_it_can_fill() {
+        let scenario = parse(World::Lockstep, "seed = 1\nworkloads = ['pipeline']").expect("valid");
+        assert!(scenario.lowered_bounds().eq([("STATE_BYTES_MAX", 48 << 10)]));
     }
 }

@@ -156,6 +156,14 @@ mod tests {
     }
 
     #[test]
+    fn the_reference_lists_every_fault() {
+        let page = std::fs::read_to_string("../docs/reference/sim.md").expect("the page");
+        for name in faults().into_keys() {
+            assert!(page.contains(&format!("`{name}`")), "{name}");
+        }
+    }
+
+    #[test]
     fn every_step_of_a_fault_ends_in_a_primitive_one_or_is_skipped_with_it() {
         let faults = faults();
         assert_eq!(faults.len(), 40, "{:?}", faults.keys());

@@ -213,11 +213,17 @@ impl Faults {
     fn swap_volume(&mut self, node: u64, is_return: bool) {
         let mut world = self.shared.lock();
         if !Volumes::may_swap(&world.volumes, node_index(node), world.now_us()) {
-            return;
+            let what = format_args!("exchange skipped: the cluster could not survive it");
+            return world.trace_text(Party::Node(node), what);
         }
         let place = match world.volumes[node_index(node)].detached.len() as u64 {
             _ if !is_return => None,
-            0 => return,
+            0 => {
+                return world.trace_text(
+                    Party::Node(node),
+                    format_args!("exchange skipped: it has lost no volume"),
+                );
+            }
             count => Some(world.machine(node).stream.between(0, count - 1) as usize),
         };
         drop(world);
