@@ -2,7 +2,6 @@
 //!
 //! Next: `map::store::audit` for the rules of a store.
 
-use crate::host::worker::Job;
 use engine::ids::{LogIndex, Term};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -26,19 +25,6 @@ pub struct Step {
     pub log_millis: u64,
 }
 
-impl Step {
-    pub(crate) fn of(job: &Job) -> Option<Self> {
-        let (term, index, command, time) = if let Job::Advance { index, now, context } = job {
-            (context.term, *index, None, *now)
-        } else if let Job::Command(at, ..) = job {
-            (at.term, at.index, Some(at.offset), at.log_time)
-        } else {
-            return None;
-        };
-        Some(Self { term, index, command, log_millis: time.millis() })
-    }
-}
-
 /// A lease that is held, or waits for its lock. Its times are log time.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaseTimes {
@@ -46,7 +32,9 @@ pub struct LeaseTimes {
     pub number: u64,
     /// When it is due.
     pub expires_at_millis: u64,
-    /// The same, with the extension that a failover has earned it.
+    /// The term of its last renewal; `None` once it has been extended for a failover.
+    pub renewed_in: Option<u64>,
+    /// When it is due, with the extension that a failover has earned it.
     pub ends_at_millis: u64,
 }
 

@@ -2,7 +2,7 @@
 
 use super::corruption::CORRUPTION_SEEDS;
 use super::exclusions::FaultClass;
-use super::{EngineSettings, Fault, IoKind, Scenario, Workload, WorkloadKind, World};
+use super::{EngineSettings, Fault, IoKind, Scenario, Workload, WorkloadKind};
 use crate::support::streams::Stream;
 
 pub(crate) const OUTAGE_MS_MIN: u64 = 7_000;
@@ -23,7 +23,7 @@ const BOUNDS_KEPT: [&str; 6] = [
 ];
 
 impl Scenario {
-    pub(super) fn for_applications(seed: u64, world: World, workloads: &[WorkloadKind]) -> Self {
+    pub(super) fn for_applications(seed: u64, workloads: &[WorkloadKind]) -> Self {
         use WorkloadKind::{Deadlines, Liveness, Pipeline, Schedules};
         let stream = &mut Stream::new(seed, "contract scenario");
         let mut it = Self::without_performance_model(seed);
@@ -45,9 +45,7 @@ impl Scenario {
         }
         it.drop_faults_of_absent_nodes();
         let builds = &mut Stream::new(seed, "builds of applications");
-        let has_one_build = world == World::Gateway
-            || it.performance_model().is_enabled()
-            || CORRUPTION_SEEDS.contains(&seed);
+        let has_one_build = it.performance_model().is_enabled() || CORRUPTION_SEEDS.contains(&seed);
         if !has_one_build && builds.one_in(3) {
             it.add_rolling_upgrade(builds);
         }

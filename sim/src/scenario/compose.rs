@@ -80,7 +80,26 @@ impl World {
         for (at, &one) in all.iter().enumerate() {
             for &other in &all[at + 1..] {
                 if let Some(reason) = reason_to_exclude(one, other) {
-                    return Err(format!("{one} cannot be combined with {other}: {reason}"));
+                    let fits = |world: &Self| {
+                        *world != self
+                            && workloads.iter().all(|it| {
+                                reason_to_exclude(
+                                    Ingredient::Workload(*it),
+                                    Ingredient::World(*world),
+                                )
+                                .is_none()
+                            })
+                    };
+                    let advice = match (
+                        other,
+                        [Self::Lockstep, Self::Madsim, Self::Gateway].into_iter().find(fits),
+                    ) {
+                        (Ingredient::World(_), Some(world)) => {
+                            format!("; use --world {}", world.name())
+                        }
+                        _ => String::new(),
+                    };
+                    return Err(format!("{one} cannot be combined with {other}: {reason}{advice}"));
                 }
             }
         }
@@ -97,7 +116,7 @@ impl World {
             (_, WorkloadKind::Disasters) => Scenario::for_disasters(seed),
             (_, WorkloadKind::Tour) => Scenario::for_tour(seed),
             (_, it) if it.is_embedded() => Scenario::for_embedded_workload(seed),
-            _ => Scenario::for_applications(seed, self, &workloads),
+            _ => Scenario::for_applications(seed, &workloads),
         };
         let can_corrupt =
             |it: &WorkloadKind| *it == WorkloadKind::Operations || it.is_application();

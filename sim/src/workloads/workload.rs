@@ -16,6 +16,7 @@ mod topics;
 pub use crate::scenario::tape::ask::{
     ClientOperation, Id, Limit, MessageToSend, Receive, mint, queue_name,
 };
+pub(crate) use aimed::Situation;
 
 use crate::history::request::{PlannedRequest, Request};
 use crate::scenario::tape::ReadTarget;

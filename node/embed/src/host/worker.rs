@@ -56,6 +56,20 @@ pub(crate) enum Job {
     FinishRestore,
 }
 
+#[cfg(feature = "sim")]
+impl Job {
+    fn step(&self) -> Option<crate::audit::Step> {
+        let (term, index, command, time) = if let Self::Advance { index, now, context } = self {
+            (context.term, *index, None, *now)
+        } else if let Self::Command(at, ..) = self {
+            (at.term, at.index, Some(at.offset), at.log_time)
+        } else {
+            return None;
+        };
+        Some(crate::audit::Step { term, index, command, log_millis: time.millis() })
+    }
+}
+
 pub(crate) struct Worker {
     backend: Box<dyn Backend>,
     piece_bytes: usize,
@@ -101,7 +115,7 @@ impl Worker {
 
     pub(super) fn run(&mut self, job: Job, commands: &[u8]) -> Result<(), StoreError> {
         #[cfg(feature = "sim")]
-        let step = crate::audit::Step::of(&job);
+        let step = job.step();
         match job {
             Job::Advance { index, now, context } => {
                 self.index = Some(index);

@@ -37,7 +37,6 @@ mod transitions;
 pub(crate) use journal::{MessageChange, RemovedMessage};
 pub(crate) use leaps::Expiry;
 pub(crate) use queue::REORDER_PREFIX;
-pub(crate) use situations::Situation;
 
 use crate::checkers::coverage::pairs::FeaturePairs;
 use crate::checkers::coverage::probes::HOLD_AT_DEADLINE;

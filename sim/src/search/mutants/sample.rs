@@ -79,7 +79,11 @@ fn list(workspace: &Path) -> Result<Vec<Listed>, Error> {
     let mut cargo = Command::new("cargo");
     cargo.args(["mutants", "--list", "--json", "--workspace"]).current_dir(workspace);
     // No installed program has these.
-    cargo.args(["--exclude=**/beliefs.rs", "--exclude=node/embed/**/audit.rs"]);
+    cargo.args([
+        "--exclude=**/beliefs.rs",
+        "--exclude=node/embed/**/audit.rs",
+        "--exclude=client/src/driver/report.rs",
+    ]);
     let output = run(cargo.args(AREAS.map(|(_, folder)| format!("--file={folder}/**"))), "cargo")?;
     serde_json::from_slice(&output.stdout).map_err(|error| Error::Program {
         what: format!("cargo-mutants gave no list ({error}); install it with `cargo install --locked cargo-mutants`"),

@@ -1,6 +1,6 @@
 //! What the committed log says about the feature level and the voters. The contract depends on both.
 
-use crate::checkers::oracle::committed::CommitTracker;
+use crate::history::CommittedLog;
 use crate::scenario::Scenario;
 use engine::agreement::{LEVEL_MAX, LEVEL_SAFE_DEFAULTS};
 use engine::ids::{LogIndex, NodeId};
@@ -17,8 +17,8 @@ pub(crate) struct Observations {
 }
 
 impl Observations {
-    pub(crate) fn new(scenario: &Scenario, has_gateways: bool) -> Self {
-        let is_old = |node| !has_gateways && scenario.level(NodeId(node), 1) < LEVEL_MAX;
+    pub(crate) fn new(scenario: &Scenario) -> Self {
+        let is_old = |node| scenario.level(NodeId(node), 1) < LEVEL_MAX;
         Self {
             last_index: LogIndex::ZERO,
             level_11_from_ms: if (1..=scenario.machines()).any(is_old) { u64::MAX } else { 0 },
@@ -28,14 +28,19 @@ impl Observations {
     }
 
     /// Reads the entries that are new.
-    pub(crate) fn update(&mut self, now_ms: u64, committed: &CommitTracker) {
-        while let Some(entry) = committed.log().entry(self.last_index.next()) {
+    pub(crate) fn update<'a>(
+        &mut self,
+        now_ms: u64,
+        log: &CommittedLog,
+        membership_at: impl Fn(LogIndex) -> (LogIndex, &'a Membership),
+    ) {
+        while let Some(entry) = log.entry(self.last_index.next()) {
             self.last_index = entry.index;
             if let Some(it) = entry.agreement().filter(|it| it.level >= LEVEL_SAFE_DEFAULTS) {
                 self.level_11_index.get_or_insert(entry.index);
                 self.note_level(now_ms, it.level);
             }
-            let (made_at, membership) = committed.memberships().at(entry.index);
+            let (made_at, membership) = membership_at(entry.index);
             self.memberships.extend((made_at == entry.index).then(|| (now_ms, membership.clone())));
         }
     }

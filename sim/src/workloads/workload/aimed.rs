@@ -4,12 +4,28 @@
 //! that disturbs them. Next: `swarm` for the other requests of dense scenarios.
 
 use super::{ClientOperation, Generator, Limit, queue_name};
-use crate::checkers::oracle::queues::{QueueModel, Situation};
 use crate::scenario::dense;
 use crate::scenario::tape::task::{
     SendSpec, Settings, Task, TaskAction, TaskOptions, TaskPrecondition,
 };
 use crate::support::streams::Stream;
+
+/// The features that meet in one queue at present.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Situation<'a> {
+    pub(crate) queue: &'a str,
+    pub(crate) has_messages: bool,
+    pub(crate) has_leased: bool,
+    pub(crate) has_delayed: bool,
+    pub(crate) has_dropped: bool,
+    /// Whether a dropped message has a delay left.
+    pub(crate) has_dropped_delay: bool,
+    pub(crate) has_size_limit: bool,
+    pub(crate) bytes_max: Option<u64>,
+    pub(crate) is_redriving: bool,
+    /// Whether its expiry is suspended after a clock jump.
+    pub(crate) is_held: bool,
+}
 
 #[derive(Clone, Copy)]
 enum Disturbance {
@@ -46,14 +62,17 @@ fn disturbances(it: &Situation<'_>) -> impl Iterator<Item = Disturbance> + use<>
 
 impl Generator {
     /// In two thirds of the dense runs that use tasks, some requests are of this kind.
-    pub(crate) fn draw_aimed(&mut self, model: &QueueModel) -> Option<ClientOperation> {
+    pub(crate) fn draw_aimed<'a>(
+        &mut self,
+        situations: impl Iterator<Item = Situation<'a>>,
+    ) -> Option<ClientOperation> {
         let share_ppm = Stream::new(self.feature_seed, "aim").pick(&[0, 100_000, 300_000]);
         let stream = &mut Stream::decision(self.seed, "aim", [self.client, self.operations]);
         let uses_tasks = self.workload.mix.operations_percent() > 0;
         if !dense::SEEDS.contains(&self.seed) || !uses_tasks || !stream.chance(share_ppm) {
             return None;
         }
-        let aims = Vec::from_iter(model.situations().flat_map(|it| {
+        let aims = Vec::from_iter(situations.flat_map(|it| {
             let queue = (0..self.workload.queues + 2).find(|queue| queue_name(*queue) == it.queue);
             disturbances(&it).filter_map(move |how| Some((queue?, how)))
         }));

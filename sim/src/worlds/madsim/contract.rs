@@ -32,7 +32,7 @@ pub(super) fn run(scenario: &Scenario, gateway: Option<Gateway>, trace: Trace) -
                 Some(gateway) => gateway(native, cluster.clone()),
                 None => Box::new(native),
             };
-            let observations = Observations::new(&scenario, gateway.is_some()).into();
+            let observations = Observations::new(&scenario).into();
             let broker = Traced { broker, cluster, observations };
             let history = Workload::of(&scenario).run(&broker).await;
             history.check_in(&scenario, &broker.observations.borrow(), false, None).map(drop)
@@ -74,7 +74,10 @@ impl Broker for Traced {
             let answer = self.cluster.shared.cancellable(call).await.unwrap_or(Answer::Unknown);
             self.cluster.note("user", &format!("{request}, requested at {asked_ms} ms: {answer}"));
             let now_ms = self.now_ms();
-            self.observations.borrow_mut().update(now_ms, &self.cluster.shared.lock().committed);
+            let committed = &self.cluster.shared.lock().committed;
+            self.observations
+                .borrow_mut()
+                .update(now_ms, committed.log(), |it| committed.memberships().at(it));
             answer
         })
     }

@@ -47,6 +47,7 @@ impl<K: Data + Ord> Store<K, Opaque> {
         let times = Vec::from_iter(live.map(|(&number, lease)| LeaseTimes {
             number,
             expires_at_millis: lease.expires_at_millis,
+            renewed_in: lease.term,
             ends_at_millis: self.end_of(lease, step),
         }));
         observer.on_applied(step, &times, self.has_queues);

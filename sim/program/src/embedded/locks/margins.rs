@@ -29,10 +29,11 @@ struct Facts {
     deposed: BTreeSet<u64>,
 }
 
-/// Its times are true time, since the start of the run.
+/// Its durations are true time, since the start of the run.
 #[derive(Default)]
 struct Lease {
-    expires_at_millis: u64,
+    /// When it is due in log time, and the term of its renewal. A renewal changes at least one of them.
+    renewal: (u64, Option<u64>),
     renewed_at: Duration,
     /// How long it lasts after that renewal, if log time does not jump.
     granted_until: Duration,
@@ -131,17 +132,17 @@ impl LeaseObserver for Observer {
                 facts.check(*number, &self.cluster);
             }
         }
-        for &LeaseTimes { number, expires_at_millis, ends_at_millis } in leases {
+        for &LeaseTimes { number, expires_at_millis, renewed_in, ends_at_millis } in leases {
             let lease = facts.leases.entry(number).or_default();
             let until = |millis: u64| now + shortest_span(millis.saturating_sub(step.log_millis));
-            if step.command.is_some() && lease.expires_at_millis != expires_at_millis {
+            if step.command.is_some() && lease.renewal != (expires_at_millis, renewed_in) {
                 let (granted_until, believed_until) =
                     (until(expires_at_millis), lease.believed_until);
                 *lease =
                     Lease { renewed_at: now, granted_until, believed_until, ..Lease::default() };
             }
-            (lease.expires_at_millis, lease.lasts_until) =
-                (expires_at_millis, until(ends_at_millis));
+            (lease.renewal, lease.lasts_until) =
+                ((expires_at_millis, renewed_in), until(ends_at_millis));
             facts.check(number, &self.cluster);
         }
     }

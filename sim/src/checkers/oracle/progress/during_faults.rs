@@ -319,13 +319,14 @@ impl ProgressDuringFaults {
         rounds * self.round_us() + 4 * self.worst.way_us + self.wait.delay_us
     }
 
-    /// Whether a node has stored or applied further entries of a backlog.
+    /// Whether a node of the healthy quorum has stored or applied further entries of a backlog.
     fn is_catching_up(&self, sample: &Sample) -> bool {
-        sample
-            .indices
-            .iter()
-            .zip(&self.last.indices)
-            .any(|(now, before)| before.0 < now.0 && now.0 < self.backlog_end || before.1 < now.1)
+        self.quorum.unwrap_or_default().iter().any(|node| {
+            let [now, before] = [sample, &self.last].map(|it| it.indices.get(node as usize - 1));
+            now.zip(before).is_some_and(|(now, before)| {
+                before.0 < now.0 && now.0 < self.backlog_end || before.1 < now.1
+            })
+        })
     }
 }
 
@@ -386,6 +387,16 @@ mod tests {
             Sample { indices, highest_term: Term(1), ..sample(&[1, 2]) }
         };
         assert_eq!(fails_at("", |at| with_logs(30 + at, at)), Some(42));
+    }
+
+    #[test]
+    fn a_node_outside_the_quorum_prolongs_no_stall_by_its_restarts() {
+        let restarting = |at: u64| {
+            let mut it = sample(&[1, 2]);
+            it.indices[2].1 = LogIndex(at % 2);
+            it
+        };
+        assert_eq!(fails_at("", restarting), Some(13));
     }
 
     #[test]

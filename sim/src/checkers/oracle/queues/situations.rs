@@ -1,23 +1,7 @@
 //! What is going on in the model's queues, for clients that aim their requests at it.
 
 use super::QueueModel;
-
-/// The features that meet in one queue at present.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Situation<'a> {
-    pub(crate) queue: &'a str,
-    pub(crate) has_messages: bool,
-    pub(crate) has_leased: bool,
-    pub(crate) has_delayed: bool,
-    pub(crate) has_dropped: bool,
-    /// Whether a dropped message has a delay left.
-    pub(crate) has_dropped_delay: bool,
-    pub(crate) has_size_limit: bool,
-    pub(crate) bytes_max: Option<u64>,
-    pub(crate) is_redriving: bool,
-    /// Whether its expiry is suspended after a clock jump.
-    pub(crate) is_held: bool,
-}
+use crate::workloads::workload::Situation;
 
 impl QueueModel {
     pub(crate) fn situations(&self) -> impl Iterator<Item = Situation<'_>> {

@@ -220,7 +220,7 @@ pub struct Scrutiny {
     pub may_be_lost: u64,
     /// Messages that were delivered.
     pub delivered: u64,
-    /// Those of them that no later one was allowed to overtake.
+    /// Those of them that could have been reported as overtaken: by any later one or, if delayed, by one that is due later.
     pub ordered: u64,
     /// Runs whose applications have also finished on a restored backup.
     #[serde(default)]

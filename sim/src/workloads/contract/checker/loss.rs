@@ -13,7 +13,7 @@ impl Queue<'_> {
     pub(super) fn is_owed(&self, arrival: &Arrival, all: &[Arrival]) -> bool {
         let send = &arrival.send;
         self.is_due(arrival, all)
-            && !self.is_accounted_for(send, all)
+            && !self.is_accounted_for(arrival, all)
             && !self.may_expire(send)
             && !self.may_have_failed_for_good(&send.message)
             && !self.may_be_removed_by_a_limit(send, all)
@@ -33,12 +33,7 @@ impl Queue<'_> {
     pub(super) fn is_due(&self, arrival: &Arrival, all: &[Arrival]) -> bool {
         let send = &arrival.send;
         let is_discarded = self.facts.iter().any(|(_, span, fact)| {
-            matches!(fact, Fact::Discarded(item) if item.is_none_or(|it| it == send.message.number))
-                && send.span.from <= span.to
-                // A message that was delivered afterwards has survived that command.
-                && (arrival.copies_max > 1
-                    || self.deliveries_of(&send.message).iter().all(|it| it.receive.from <= span.to))
-                && !self.was_looked_for(arrival, span.from, all)
+            self.may_discard(fact, *span, arrival) && !self.was_looked_for(arrival, span.from, all)
         });
         let is_listed = self.has(|it| matches!(it, Fact::Remaining(_)));
         arrival.is_certain
@@ -47,15 +42,32 @@ impl Queue<'_> {
             && (is_listed || !self.may_outwait_the_run(send, all))
     }
 
+    fn may_discard(&self, fact: &Fact, span: Span, arrival: &Arrival) -> bool {
+        let send = &arrival.send;
+        matches!(fact, Fact::Discarded(item) if item.is_none_or(|it| it == send.message.number))
+                && send.span.from <= span.to
+                // A message that was delivered afterwards has survived that command.
+                && (arrival.copies_max > 1
+                    || self.deliveries_of(&send.message).iter().all(|it| it.receive.from <= span.to))
+    }
+
     fn may_outwait_the_run(&self, send: &Send, all: &[Arrival]) -> bool {
         send.message.delay_ms >= RUN_MS_MAX
             || all.iter().any(|it| self.may_hold_up_its_group(&it.send, send))
     }
 
     /// Whether a message was seen where it has ended: in its queue at the end, or by a command that destroyed it.
-    fn is_accounted_for(&self, send: &Send, all: &[Arrival]) -> bool {
-        let number = &send.message.number;
-        self.has(|it| matches!(it, Fact::Inspected(items) if items.contains(number)))
+    fn is_accounted_for(&self, arrival: &Arrival, all: &[Arrival]) -> bool {
+        let (send, number) = (&arrival.send, &arrival.send.message.number);
+        let is_seen_by = |at_ms| {
+            self.facts.iter().any(|(_, span, fact)| {
+                span.from <= at_ms
+                    && matches!(fact, Fact::Inspected(items) if items.contains(number))
+            })
+        };
+        self.facts
+            .iter()
+            .any(|(_, span, fact)| self.may_discard(fact, *span, arrival) && is_seen_by(span.from))
             || self.has(|it| matches!(it, Fact::Removed(item) if item == number))
             || self.has(|it| matches!(it, Fact::Remaining(items) if items.contains(number)))
                 && self.may_outwait_the_run(send, all)
@@ -115,9 +127,12 @@ impl Queue<'_> {
             it.message.subject.is_some() && self.may_be_abandoned(self.name)
                 || self.may_miss(&it.message) && self.conditions.may_be_at_level_10(it.span.from)
         };
-        let due = all.iter().filter(|it| self.is_due(it, all)).map(|it| &it.send);
+        let due = all
+            .iter()
+            .filter(|it| self.is_due(it, all) && !self.is_accounted_for(it, all))
+            .map(|it| &it.send);
         let gone = due.filter(|it| !self.is_acknowledged(&it.message) && !is_kept(&it.message));
-        let gone = gone.filter(|it| !may_be_missed(it) && !self.is_accounted_for(it, all));
+        let gone = gone.filter(|it| !may_be_missed(it));
         let gone = Vec::from_iter(gone.map(|it| it.message));
         if gone.len() as u64 <= discards {
             return Ok(());

@@ -6,7 +6,6 @@
 use super::client::ClientOutput;
 use super::fence;
 use super::late_restore::Backup;
-use super::late_restore::applications::backup_time_us;
 use crate::checkers::oracle::committed::CommitTracker;
 use crate::checkers::oracle::{Rule, Violation};
 use crate::history::request;
@@ -125,7 +124,7 @@ impl Applications {
             workload,
             mailbox,
             run: Box::pin(async move { running.run(&*broker).await }),
-            observations: Observations::new(scenario, false),
+            observations: Observations::new(scenario),
             inputs: Vec::new(),
             backup: None,
             scrutiny: Scrutiny::default(),
@@ -160,7 +159,8 @@ impl Applications {
         timeline: Timeline,
         committed: &CommitTracker,
     ) -> Result<(), Violation> {
-        self.observations.update(now_us / 1_000, committed);
+        self.observations
+            .update(now_us / 1_000, committed.log(), |it| committed.memberships().at(it));
         if self.backup_us.is_some() {
             let committed = self.observations.last_index;
             self.inputs.push(Input::Wake { now_us, timeline: timeline.into(), committed });
@@ -514,4 +514,11 @@ fn decode(reply: &Reply, bodies: &[Bytes]) -> Answer {
         Outcome::Subscribed { id, .. } => Answer::Done(id),
         _ => Answer::Done(0),
     }
+}
+
+/// When the backup is due: in a quarter of the runs whose clocks are right.
+fn backup_time_us(scenario: &Scenario) -> Option<u64> {
+    let stream = &mut Stream::new(scenario.seed, "backup of applications");
+    let has_wrong_time = || scenario.has_clock_faults() || scenario.has_misleading_time_servers();
+    (stream.one_in(4) && !has_wrong_time()).then(|| stream.between(0, scenario.healed_us()))
 }

@@ -231,7 +231,8 @@ impl Client {
             return (operation.ask, operation.place);
         }
         self.next_operation_us = Some(now_us + 1 + self.generator.draw_pause_us());
-        let spec = self.generator.draw_churn().or_else(|| self.generator.draw_aimed(model));
+        let spec =
+            self.generator.draw_churn().or_else(|| self.generator.draw_aimed(model.situations()));
         let spec = spec.unwrap_or_else(|| self.generator.draw_any());
         let place = if spec.is_read() {
             self.generator.draw_place(self.machines)

@@ -1,10 +1,8 @@
 //! A final check in some runs: a member's backup is restored long after it was made.
 //!
 //! The restored node must have the member's data, and the time since the backup must not count towards any message's
-//! age. The run's own nodes are left as they are. Next: `applications` for a restore with consumers, and
+//! age. The run's own nodes are left as they are. Next: `restored_applications` for a restore with consumers, and
 //! `oracle::true_spans` for jumps in time within a run.
-
-pub(super) mod applications;
 
 use super::QueueTest;
 use crate::checkers::coverage::SlowEvent;
@@ -33,12 +31,12 @@ use queues::{
 };
 use std::convert::Infallible;
 
-const DAY_SECONDS: u64 = 86_400;
+pub(super) const DAY_SECONDS: u64 = 86_400;
 /// Longer than most age limits, delays and reorder windows of the workloads.
 const LIMITS_AWAITED_SECONDS: u64 = 5;
 const SECOND: Micros = Micros::from_secs(1);
 
-type QueueHost = Host<Queues, SimDisk>;
+pub(super) type QueueHost = Host<Queues, SimDisk>;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BackupFailure {
@@ -50,14 +48,14 @@ pub(super) enum BackupFailure {
 
 /// A backup, and the copy of a member from which it was taken.
 pub(super) struct Backup {
-    source: QueueHost,
+    pub(super) source: QueueHost,
     pub(super) header: Header,
-    file: Vec<u8>,
+    pub(super) file: Vec<u8>,
 }
 
 impl World<'_, QueueTest> {
     /// The leader, unless a disk was corrupted.
-    fn leader_with_intact_disks(&self) -> Option<&Node> {
+    pub(super) fn leader_with_intact_disks(&self) -> Option<&Node> {
         let is_sound =
             self.own.damaged == 0 && self.nodes.iter().all(|it| !it.refuses_damaged_disk());
         let leads = |it: &&Node| it.replica.as_ref().is_some_and(|it| it.raft().is_leader());
@@ -65,7 +63,7 @@ impl World<'_, QueueTest> {
     }
 
     /// Takes a backup from a copy of a running member's disk; `None` if that copy lags too much.
-    fn back_up_member(&self, member: &Node) -> CheckResult<Option<Backup>> {
+    pub(super) fn back_up_member(&self, member: &Node) -> CheckResult<Option<Backup>> {
         let violation = |what| Violation::new(Rule::Recovery, self.now_us, what);
         let config = self.scenario.engine_config(member.id, address, 0);
         let (cluster, group, machine) = (config.cluster, config.group, Queues::new(&config.limits));
@@ -198,7 +196,12 @@ pub(super) fn back_up(
     Ok((header, file))
 }
 
-fn start_restored(header: &Header, mut file: &[u8], limits: &Limits, now: Now) -> QueueHost {
+pub(super) fn start_restored(
+    header: &Header,
+    mut file: &[u8],
+    limits: &Limits,
+    now: Now,
+) -> QueueHost {
     let (identity, mut disk) = (sole_member(header.group, restored_node(header)), SimDisk::new());
     let read = |len: usize| {
         let bytes = file.split_off(..len.min(file.len())).unwrap_or_default();
@@ -245,7 +248,7 @@ pub(super) fn open_session(host: &mut QueueHost) -> Option<Session> {
 }
 
 /// Describes a message that a queue had at the backup, and has dropped for its age or time to live since the restore.
-fn describe_expiry(backup: &Backup, new: &QueueHost) -> Option<String> {
+pub(super) fn describe_expiry(backup: &Backup, new: &QueueHost) -> Option<String> {
     let (old, backed_up) = (&backup.source, backup.header.meta.stamp);
     let after_jump = new.replica.timeline().utc(backed_up.after_millis(DAY_SECONDS * 1_000));
     queues(old).into_iter().find_map(|QueueInfo { name, .. }| {

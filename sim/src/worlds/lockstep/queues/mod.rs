@@ -16,6 +16,7 @@ mod late_restore;
 mod offline_tools;
 mod peers;
 mod progress;
+mod restored_applications;
 mod session;
 mod tracing;
 mod users;

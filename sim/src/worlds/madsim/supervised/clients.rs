@@ -66,8 +66,7 @@ impl Clients {
         while !self.is_over() {
             let id = client.mint_id();
             self.update(id, |it| it.send = Effect::Unknown);
-            let message =
-                NewMessage { id: Some(id), body: body_of(id).into(), ..NewMessage::default() };
+            let message = NewMessage { id: Some(id), body: body_of(id), ..NewMessage::default() };
             if let Some(Ok(_)) = cluster.cancellable(queue.send(message, Default::default())).await
             {
                 self.update(id, |it| it.send = Effect::Confirmed);

@@ -10,6 +10,9 @@ use crate::checkers::oracle::Rule;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
+/// The body of a delivered message, and its handle unless it was taken.
+type Received = (Vec<u8>, Option<String>);
+
 /// The rule that an answer breaks, and how.
 pub(super) type Finding = (Rule, String);
 
@@ -166,7 +169,7 @@ impl Ledger {
         queue: Queue,
         call: &Call,
         answer: &Answer,
-    ) -> Result<Vec<(Vec<u8>, Option<String>)>, Finding> {
+    ) -> Result<Vec<Received>, Finding> {
         if check_refusals(call, &validity::of_receive(call), answer, None)?.is_empty() {
             return Ok(Vec::new());
         }

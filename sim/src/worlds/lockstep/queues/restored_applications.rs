@@ -3,12 +3,12 @@
 //! They are replayed up to the last moment that the backup reflects. The calls in flight then have an unknown outcome,
 //! and all later ones go to the restored node. So the contract's checker judges one history across the restore.
 
-use super::super::QueueTest;
-use super::super::applications::Applications;
-use super::super::client::ClientOutput;
-use super::{Backup, DAY_SECONDS, QueueHost, describe_expiry, start_restored};
+use super::QueueTest;
+use super::applications::Applications;
+use super::client::ClientOutput;
+use super::late_restore::{Backup, DAY_SECONDS, QueueHost, describe_expiry, start_restored};
 use crate::checkers::oracle::{Rule, Violation};
-use crate::scenario::{LogTimeRemedy, Scenario};
+use crate::scenario::LogTimeRemedy;
 use crate::support::streams::Stream;
 use crate::workloads::contract::Restore;
 use crate::worlds::lockstep::clock::EPOCH_US;
@@ -24,15 +24,8 @@ const STEP_US_MAX: u64 = 100_000;
 const LATENCY_US: u64 = 1_000;
 const OPERATOR: Token = Token(0);
 
-/// When the backup is due: in a quarter of the runs whose clocks are right.
-pub(in super::super) fn backup_time_us(scenario: &Scenario) -> Option<u64> {
-    let stream = &mut Stream::new(scenario.seed, "backup of applications");
-    let has_wrong_time = || scenario.has_clock_faults() || scenario.has_misleading_time_servers();
-    (stream.one_in(4) && !has_wrong_time()).then(|| stream.between(0, scenario.healed_us()))
-}
-
 impl World<'_, QueueTest> {
-    pub(in super::super) fn back_up_applications_if_due(&mut self) -> CheckResult {
+    pub(super) fn back_up_applications_if_due(&mut self) -> CheckResult {
         if self.own.applications.as_ref().is_some_and(|it| it.wants_backup(self.now_us))
             && let Some(leader) = self.leader_with_intact_disks()
             && !leader.drive.has_ever_failed()
