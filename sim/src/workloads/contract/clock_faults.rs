@@ -3,7 +3,6 @@
 use super::checker::clocks::ClockError;
 use super::{Restore, Span};
 use crate::scenario::{Fault, LogTimeRemedy, Scenario};
-use crate::worlds::lockstep::time_servers::TimeServers;
 
 /// How long a leader may serve without knowing the time, and the members need to forget a wrong one.
 const SETTLING_MS: u64 = 30_000;
@@ -12,7 +11,7 @@ const SLEW_FACTOR: u64 = 8;
 
 /// Until then log time runs without a break: no node has stopped or stalled, and the time sources are right.
 pub(super) fn steady_until_ms(scenario: &Scenario) -> u64 {
-    if !TimeServers::of_scenario(scenario).is_majority_correct() {
+    if !scenario.are_most_time_servers_right() {
         return 0;
     }
     scenario.first_machine_fault_ms().unwrap_or(u64::MAX)

@@ -177,6 +177,10 @@ impl Scenario {
     pub(crate) fn has_misleading_time_servers(&self) -> bool {
         TimeServers::of_scenario(self).can_mislead()
     }
+
+    pub(crate) fn are_most_time_servers_right(&self) -> bool {
+        TimeServers::of_scenario(self).is_majority_correct()
+    }
 }
 
 fn draw_behaviour(stream: &mut Stream) -> Behaviour {
