@@ -63,8 +63,6 @@ struct Indices {
     is_wanted: bool,
     /// Whether any segment was taken from its index, and not read.
     is_any_used: bool,
-    /// Segment number and size of each index that was rebuilt.
-    written: Vec<(u64, u64)>,
     /// Damaged index files. They cause no missing entries.
     damaged: Vec<Damaged>,
 }
@@ -197,7 +195,10 @@ impl<'a> Replay<'a> {
         last: LogIndex,
     ) -> Result<Replayed, StorageError> {
         let Chain { next_sequence, last_span, .. } = self.chain;
-        for (number, bytes) in self.files.indices().chain(self.indices.written.drain(..)) {
+        // This replay, or one that was given up, may have written indices.
+        for (number, bytes) in Files::list(disk)?.indices() {
+            probes::Probe("recovery changes the size of an index")
+                .hit_if(self.files.bytes(FileName::Index(number)).is_some_and(|it| it != bytes));
             if (self.segments.first()..self.tail.segment).contains(&number) {
                 self.segments.note_index(number, bytes);
             } else {
@@ -404,10 +405,7 @@ impl<'a> Replay<'a> {
             DiskOp::Sync { file },
         ];
         // An index is optional, so a full disk must not fail the recovery.
-        if perform_unless_full(disk, &ops)? {
-            self.indices.written.push((segment, len));
-        }
-        Ok(())
+        perform_unless_full(disk, &ops).map(drop)
     }
 
     /// Replays a segment from a scan. Returns how many of its bytes are torn.
