@@ -82,6 +82,7 @@ impl<S: StateMachine> Engine<S> {
             Some(bytes_max) => it.write_trim_command(bytes_max, &mut payload),
             None => it.write_command(log_time, &mut payload),
         });
+        self.append_noop_before_batch(now);
         self.append_timestamp_error_bound(now);
         let index =
             self.append_entry_with_payload(now, EntryKind::Control, |it| it.append(&mut payload));

@@ -39,9 +39,10 @@ impl<S: StateMachine> Engine<S> {
         // Otherwise the mark waits for the next batch, to share its write: on a slow disk it would hold the batch up.
         let is_due = |seen_at: Micros| {
             was_frozen
+                || self.is_tick_due(now)
                 || self.proposals.pending_request_count() == 0
                     && self.raft.last_index() == self.applied_index
-                    && (now.monotonic.since(seen_at) >= SERVICE_PATIENCE || self.is_tick_due(now))
+                    && now.monotonic.since(seen_at) >= SERVICE_PATIENCE
         };
         let has_stalled = self.outages.unmarked_at.is_some_and(is_due);
         // A further entry would delay a transfer, and the successor marks the outage anyway.

@@ -63,6 +63,7 @@ impl<S: StateMachine> Engine<S> {
             && self.raft.last_index() != self.reclaim.tick
             && self.raft.transferring_to().is_none()
         {
+            self.append_noop_before_batch(now);
             self.reclaim.tick = self.append(now, RecordBuilder::default(), EntryKind::Tick);
         }
     }

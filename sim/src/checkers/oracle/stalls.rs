@@ -60,8 +60,6 @@ pub(crate) struct Stalls {
     election_timeout_max: Micros,
     /// An outage of the leader that no entry has followed yet: its term, its last entry and the length.
     freeze: Option<(Term, LogIndex, Micros)>,
-    /// When it last marked an outage while a response waited for the disk.
-    marked_at: Option<Micros>,
     /// The beliefs of the last turn, and if the node led: its term, its last entry and the time.
     before: (Beliefs, Option<(Term, LogIndex, Micros)>),
 }
@@ -290,15 +288,8 @@ impl Stalls {
             let waited = replica.longest_body_wait(now);
             if now.since(at) >= SECOND + settings.heartbeat_interval {
                 self.freeze = Some((term, last, now.since(at)));
-            } else if waited >= SECOND && raft.last_index() > last {
-                // A mark of a moment ago has just begun the grace period anew.
-                if self.marked_at.is_none_or(|it| now.since(it) >= CHECK_INTERVAL) {
-                    self.freeze = Some((term, last, waited));
-                }
-                let mut new = (last.0 + 1..=raft.last_index().0).map(LogIndex);
-                if new.any(|it| raft.cached(it).is_none_or(|it| it.kind() == EntryKind::Noop)) {
-                    self.marked_at = Some(now);
-                }
+            } else if waited >= SECOND && now > at && raft.last_index() > last {
+                self.freeze = Some((term, last, waited));
             }
         }
         let Some((term, last, length)) = self.freeze.take_if(|it| it.1 != raft.last_index()) else {
