@@ -1,6 +1,6 @@
-//! Dense scenarios: short runs in which nearly every event tests one part of the engine, and their mutations.
+//! Dense scenarios: short runs in which nearly every event tests one part of the engine.
 //!
-//! Next: `workload::swarm` for their requests, and `explore` for the search that keeps and mutates them.
+//! Next: `workload::swarm` for their requests, and `explore` for the search that draws them.
 
 use super::draw::{
     LEASE_DRIFT_PPM, convergence_timeout_ms, draw_disk, draw_engine_settings,
@@ -65,7 +65,7 @@ impl Focus {
     }
 }
 
-/// The seed from which clients draw the features of a whole run. Mutations keep it.
+/// The seed from which clients draw the features of a whole run.
 pub(crate) fn feature_seed(seed: u64) -> u64 {
     if SEEDS.contains(&seed) { seed % FEATURE_SETS } else { seed }
 }
