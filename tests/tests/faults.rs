@@ -6,8 +6,8 @@ use sim::damage::Decay;
 use sim::lockstep::{record, run_scenario, run_traced};
 use sim::outcome::Outcome;
 use sim::scenario::{
-    BuggifyPoint, Fault, InjectionPoints, LatencyDistribution, LeaderFault, Network, PoorLink,
-    Scenario,
+    BuggifyPoint, Fault, InjectionPoints, IoKind, LatencyDistribution, LeaderFault, Network,
+    PoorLink, Scenario,
 };
 use sim::trace::{NodeState, Party, Step, Trace, TraceEventKind};
 use sim::workload::ClientOperation;
@@ -80,6 +80,21 @@ fn a_leader_that_is_cut_off_first_and_crashes_then_loses_nothing_acknowledged() 
         let outcome = run(&calm(seed, vec![(1_000, blow.clone()), (2_500, blow)]));
         assert_eq!(outcome.counts.lives, 5, "two leaders have come back");
         assert!(outcome.counts.leaders >= 3, "two were deposed");
+    }
+}
+
+#[test]
+fn a_leader_that_cannot_commit_stays_while_no_rival_is_alive() {
+    for stalled in [&[1][..], &[2], &[1, 2]] {
+        let stall =
+            |&node| Fault::SlowIo { node, io: IoKind::Sync, delay_ms: 2_000, for_ms: 2_000 };
+        let faults = stalled.iter().map(stall).chain([Fault::Stop { node: 3 }]);
+        let mut scenario = calm(1, faults.map(|it| (2_000, it)).collect());
+        (scenario.engine.priorities, scenario.faults_ms) = (vec![2, 0, 0], 4_000);
+        let lines = lines(&scenario);
+        let is_follower =
+            |it: &&String| it.contains(" n1  F ") && (2_000_000..4_000_000).contains(&time_us(it));
+        assert_eq!(lines.iter().find(is_follower), None, "the disks of {stalled:?} stall");
     }
 }
 

@@ -238,7 +238,13 @@ impl Raft {
         } else {
             // Refuse in our own term, so that a lagging member learns it and retries in a higher one. This unblocks
             // members with long logs and low terms.
-            self.send_after_hard_state(from, body, out);
+            self.send_after_hard_state(from, body.clone(), out);
+            if let Some(leader) =
+                self.leader().filter(|it| ![from, self.settings.node].contains(it))
+                && self.commit_index < self.log.durable_index()
+            {
+                self.send_after_hard_state(leader, body, out);
+            }
         }
     }
 
@@ -250,6 +256,9 @@ impl Raft {
         now: Micros,
         out: &mut Vec<Output>,
     ) {
+        if self.is_leader() && !granted {
+            return self.on_rival_refused(now, out);
+        }
         let asked_term = self.term.next();
         let Role::PreCandidate(role) = &mut self.role else { return };
         // A grant carries the requested term; grants from an earlier attempt do not count.

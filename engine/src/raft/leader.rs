@@ -70,7 +70,8 @@ impl Raft {
         let is_heartbeat_due = role.heartbeat_at <= now;
         if is_heartbeat_due {
             role.heartbeat_at = now + self.settings.heartbeat_interval;
-            if !self.hears_quorum(now) || self.is_in_the_way(now) {
+            self.watch_quorum(now);
+            if !self.hears_quorum(now) {
                 return self.become_follower(self.term, None, now, out);
             }
         }
@@ -110,11 +111,22 @@ impl Raft {
         now.since(heard_at) <= self.quorum_timeout(now)
     }
 
-    /// Deviates from thesis §6.2, where any answer counts: members whose disks hang still answer. If they keep this leader
-    /// from committing, its other followers would refuse their votes to members that it does not reach, and with which they
-    /// may be a quorum.
-    fn is_in_the_way(&mut self, now: Micros) -> bool {
-        let Role::Leader(role) = &self.role else { return false };
+    /// A follower has refused a pre-vote for this leader's sake, so a member that does not hear the leader is alive.
+    ///
+    /// Deviates from thesis §6.2, where any answer keeps a leader in office: members whose disks hang still answer.
+    pub(super) fn on_rival_refused(&mut self, now: Micros, out: &mut Vec<Output>) {
+        self.watch_quorum(now);
+        let patience = Work::Write.patience(self.settings.election_timeout, &self.timing.persists);
+        if self.timing.blocked.has_lasted(patience.max(SERVICE_PATIENCE), now) {
+            probes::Probe("a leader steps down because the disks of its quorum hang").hit();
+            self.become_follower(self.term, None, now, out);
+        }
+    }
+
+    /// Notes whether unfit members keep this leader from committing, while its other followers could be a quorum with
+    /// the members that it does not reach.
+    fn watch_quorum(&mut self, now: Micros) {
+        let Role::Leader(role) = &self.role else { return };
         let (commit, durable) = (self.commit_index, self.log.durable_index());
         let timeout = self.settings.election_timeout;
         let can_store = |is_fit: bool, stored: LogIndex| is_fit || stored > commit;
@@ -130,11 +142,6 @@ impl Raft {
         });
         let point = is_blocked.then(|| (self.term, stored.fold(commit.0, u64::wrapping_add)));
         self.timing.blocked.observe(point, now);
-        let patience = Work::Write.patience(timeout, &self.timing.persists).max(SERVICE_PATIENCE);
-        let is_in_the_way = self.timing.blocked.has_lasted(patience, now);
-        probes::Probe("a leader steps down because the disks of its quorum hang")
-            .hit_if(is_in_the_way);
-        is_in_the_way
     }
 
     /// The greatest value that a quorum has reached, where this member has reached `own`.

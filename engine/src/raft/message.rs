@@ -29,7 +29,8 @@ pub enum Body {
         /// Term and index of the sender's last entry (§5.4.1).
         last: LogPosition,
     },
-    /// Answers a pre-vote request. A grant carries the requested term, a refusal the sender's own.
+    /// Answers a pre-vote request. A grant carries the requested term, a refusal the sender's own. A follower whose
+    /// entries wait to be committed copies its refusal to its leader, which may be in the way.
     PreVoteResponse {
         /// Whether the sender would vote for the candidate.
         granted: bool,
