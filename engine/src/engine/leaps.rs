@@ -205,7 +205,7 @@ impl<S: StateMachine> Engine<S> {
         let wait = &self.leaps.wait;
         crate::probes::Probe("a leader keeps waiting for cluster time because answers are lost")
             .hit_if(target.is_none() && !wait.is_recent(now.monotonic) && !wait.is_over());
-        let Some(target) = target else { return };
+        let Some(target) = target else { return self.leap_to_earliest_time(now) };
         let is_ahead = self.log_time_error(now).is_some_and(|error| error > 0);
         crate::probes::Probe("a leader appends a step for a provisional log time that is ahead")
             .hit_if(self.leaps.is_settled && is_ahead && self.cluster_supports_timeline());
@@ -218,6 +218,24 @@ impl<S: StateMachine> Engine<S> {
             let step = TimeChange::Step { ahead_millis: self.leaps.timeline.ahead_millis() };
             let change = if self.leaps.is_restored { TimeChange::Restored } else { step };
             self.append_control_entry(now, None, |payload| change.write(None, payload));
+        }
+    }
+
+    /// Before a leader serves without cluster time, it makes up for as much of a short outage as all clocks show.
+    fn leap_to_earliest_time(&mut self, now: Now) {
+        let (log, offset) = (self.log_time(now), self.utc_offset());
+        let LogTimeJumpState { wait, has_served, is_restored, timeline, .. } = &self.leaps;
+        if wait.is_over()
+            && !(*has_served || *is_restored)
+            && self.cluster_supports_timeline()
+            && let Some(target) = self.time.earliest_time(now, log - offset).map(|it| it + offset)
+            && target > log + TOLERANCE
+            && !self.is_large_time_jump(now, target)
+        {
+            crate::probes::Probe("log time leaps to the earliest of clocks that disagree").hit();
+            let step = TimeChange::Step { ahead_millis: timeline.ahead_millis() };
+            self.clock.step_log_time(self.time.steady(now), target);
+            self.append_control_entry(now, None, |payload| step.write(None, payload));
         }
     }
 

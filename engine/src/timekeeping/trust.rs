@@ -103,6 +103,17 @@ impl Timekeeper {
         (has_middle || target > time).then_some(target)
     }
 
+    /// For voters that disagree: the earliest time that any of their clocks tells, if a majority has answered. The log,
+    /// which has reached `time`, refutes a time server that is before that.
+    pub(crate) fn earliest_time(&self, now: Now, time: Micros) -> Option<Micros> {
+        let reports = self.voters.iter().filter_map(|voter| self.last_report(now, *voter));
+        let times = reports.map(|(_, [claim, wall])| {
+            let is_refuted = claim.latest + TOLERANCE < time;
+            if is_refuted { wall.earliest } else { wall.earliest.min(claim.earliest) }
+        });
+        times.min().filter(|_| self.has_majority_answered(now))
+    }
+
     /// `None` while the voters do not agree even roughly.
     fn witnesses(&self, now: Now) -> Option<Witnesses> {
         if let Some(cluster) = self.cluster_time(now) {
