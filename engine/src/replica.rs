@@ -429,7 +429,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     pub(crate) fn note_time_skipped(&mut self, now: Now) {
-        self.engine.note_time_skipped(now);
+        self.engine.note_awake(now);
     }
 
     /// Configures the time servers, with one polling interval for each.

@@ -49,7 +49,7 @@ pub struct Settings {
     /// farthest voter].
     #[arg(long, value_name = "SPAN", help_heading = "Timing")]
     pub election_timeout: Option<Span>,
-    /// How often a leader sends heartbeats; at most a quarter of the election timeout [default: 30ms].
+    /// How often a leader sends heartbeats; at most a quarter of the election timeout [default: a fifth of --election-timeout, or 30ms].
     #[arg(long, value_name = "SPAN", help_heading = "Timing")]
     pub heartbeat_interval: Option<Span>,
     /// Leadership goes to the healthy, up-to-date node with the highest priority, 0 to 255 [default: 0].

@@ -387,6 +387,7 @@ impl<S: StateMachine> Engine<S> {
         let raft = self.raft.next_deadline();
         let deadlines = [
             self.tick_at,
+            self.freeze_check_deadline(),
             self.next_slice_at().filter(|_| !self.machine.is_waiting()),
             self.reads.next_deadline(),
             self.changes.next_deadline(),
@@ -453,6 +454,7 @@ impl<S: StateMachine> Engine<S> {
         self.bodies.start_timers(now.monotonic);
         self.tick_at =
             self.tick_deadline(now).into_iter().chain(self.leader_command_deadline(now)).min();
+        self.note_awake(now);
         self.end_turn();
     }
 

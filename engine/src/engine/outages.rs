@@ -21,14 +21,21 @@ pub(super) struct OutageMonitor {
     marked_at: Option<Micros>,
     /// Commands that wait at an applied index.
     commands: Wait<LogIndex>,
-    /// No turn was expected before this time.
-    skipped_to: Micros,
+    /// When the last turn was taken.
+    awake_at: Micros,
 }
 
+/// A leader takes a turn at least this often, whatever its heartbeat interval, so that a longer gap shows a freeze.
+const TURN_INTERVAL_MAX: Micros = Micros(SERVICE_PATIENCE.0 / 4);
+
 impl<S: StateMachine> Engine<S> {
-    /// Notes that a test harness has moved the clocks to `now` in one jump, which is no freeze.
-    pub(crate) fn note_time_skipped(&mut self, now: Now) {
-        self.outages.skipped_to = now.monotonic;
+    /// Notes a turn, or that a test harness has moved the clocks to `now` in one jump, which is no freeze.
+    pub(crate) fn note_awake(&mut self, now: Now) {
+        self.outages.awake_at = now.monotonic;
+    }
+
+    pub(super) fn freeze_check_deadline(&self) -> Option<Micros> {
+        self.raft.is_leader().then(|| self.outages.awake_at + TURN_INTERVAL_MAX)
     }
 
     /// At the start of a leader's turn. A no-op begins its term, to commit the entries of earlier terms (Raft §5.4.2 and
@@ -53,7 +60,8 @@ impl<S: StateMachine> Engine<S> {
         );
     }
 
-    /// A batch may fill up before the turn in which this member is elected, or wakes from a freeze.
+    /// Before an entry by which a time limit may run out. A batch may fill up before the turn in which this member is
+    /// elected, or wakes from a freeze.
     pub(super) fn append_noop_before_batch(&mut self, now: Now) {
         self.watch_for_stalls(now, self.was_frozen(now));
         let has_stalled = self.outages.unmarked_at.is_some() || self.has_missed_deadline(now);
@@ -85,10 +93,8 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Whether this leader's heartbeat is long overdue.
     fn was_frozen(&self, now: Now) -> bool {
-        now.monotonic.since(self.raft.next_deadline().max(self.outages.skipped_to))
-            >= SERVICE_PATIENCE
+        now.monotonic.since(self.outages.awake_at) > SERVICE_PATIENCE
     }
 
     /// Whether a deadline has long passed without an entry. This also notices a suspend that stops the monotonic clock.

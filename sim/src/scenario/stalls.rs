@@ -15,7 +15,8 @@ impl Scenario {
         let mut it = Self::without_faults(seed, stream, 0);
         it.nodes = stream.pick(&[1, 2, 3, 3, 3]);
         let engine = &mut it.engine;
-        (engine.election_timeout_ms, engine.heartbeat_interval_ms) = (200, 60);
+        (engine.election_timeout_ms, engine.heartbeat_interval_ms) =
+            if Stream::new(seed, "timers").one_in(6) { (2_000, 400) } else { (200, 60) };
         engine.lease_drift_ppm = stream.pick(&[None, Some(LEASE_DRIFT_PPM)]);
         stream.maybe_pick(1, &mut engine.log_cache_bytes_max, &[0, 0, 1_000, 1 << 20]);
         it.healing_ms = convergence_timeout_ms(engine);
@@ -27,7 +28,7 @@ impl Scenario {
         (workload.send_messages_max, workload.request_timeout_ms) = (1, 4_000);
         workload.body_bytes_max = stream.pick(&[100, 100, 300_000]);
         it.raise_limits_for_workload();
-        let mut at_ms = stream.between(600, 1_200);
+        let mut at_ms = 2 * it.engine.election_timeout_ms + stream.between(200, 800);
         for _ in 0..stream.between(1, 3) {
             let for_ms = stream.pick(&[500, 1_500, 3_500]);
             let for_ms = stream.between(for_ms / 3, for_ms);

@@ -127,7 +127,7 @@ impl Stalls {
             .check_reported(now, replica, &beliefs, settings)
             .and_then(|()| self.check_reads(now, &beliefs))
             .and_then(|()| self.check_applying(now, replica, &beliefs))
-            .and_then(|()| self.check_freeze(now, replica, settings))
+            .and_then(|()| self.check_freeze(now, replica))
             .and_then(|()| self.check_abstention(now, raft, &beliefs))
             .and_then(|()| self.check_hand_over(now, raft, &beliefs, settings));
         self.reading_since = self.reading_since.or(Some(now)).filter(|_| !self.reads.is_empty());
@@ -275,18 +275,13 @@ impl Stalls {
 
     /// A leader that wakes from a freeze, or whose responses wait for the disk, marks the outage before any entry by which
     /// a time limit could run out.
-    fn check_freeze<S: StateMachine>(
-        &mut self,
-        now: Micros,
-        replica: &Replica<S>,
-        settings: Settings,
-    ) -> Finding {
+    fn check_freeze<S: StateMachine>(&mut self, now: Micros, replica: &Replica<S>) -> Finding {
         let raft = replica.raft();
         if let Some((term, last, at)) = self.before.1
             && replica.agreement().level >= LEVEL_DELIVERY_CONTRACT
         {
             let waited = replica.longest_body_wait(now);
-            if now.since(at) >= SECOND + settings.heartbeat_interval {
+            if now.since(at) > SECOND {
                 self.freeze = Some((term, last, now.since(at)));
             } else if waited >= SECOND && now > at && raft.last_index() > last {
                 self.freeze = Some((term, last, waited));
