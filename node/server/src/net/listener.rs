@@ -263,6 +263,9 @@ impl Shared {
                         "refused node {from} at {address}: it and this node do not know each other by the same data \
                          directories"
                     )),
+                    // It is bootstrapping under a provisional id, or else logs the mismatch itself.
+                    (Refusal::WrongCluster { .. }, Caller::Peer { from, address, .. })
+                        if identity.members.iter().any(|it| (&it.0, &it.1) == (from, address)) => {}
                     _ => self.warn(format_args!("refused the connection from {address}: {refusal}")),
                 }
                 return refuse(&mut wire, refusal).await.map(|()| None);
