@@ -342,6 +342,14 @@ impl Scenario {
         check_range("nodes and spares", self.machines(), 1..=members_max, "1 to 14 together")?;
         check_range("faults_ms", self.faults_ms, 1..=86_400_000, "1 to 86400000 (a day)")?;
         check_range("healing_ms", self.healing_ms, 1..=86_400_000, "1 to 86400000 (a day)")?;
+        let timeouts = self.engine.heartbeat_interval_ms.saturating_add(1)..=86_400_000;
+        let range = "above engine.heartbeat_interval_ms, and at most a day";
+        check_range(
+            "engine.election_timeout_ms",
+            self.engine.election_timeout_ms,
+            timeouts,
+            range,
+        )?;
         check_range("workload.clients", workload.clients, 0..=1_000, "0 to 1000")?;
         check_range("workload.queues", workload.queues, 1..=1_000, "1 to 1000")?;
         check_range("workload.window", workload.window as u64, 1..=4_096, "1 to 4096")?;
@@ -366,7 +374,7 @@ impl Scenario {
 
         let a_node = "a node of the scenario, 1 to `nodes` + `spares`";
         for node in self.faults.iter().flat_map(|timed| timed.fault.nodes()) {
-            check_range("faults.node", node, 1..=self.machines(), a_node)?;
+            check_range("a node of a fault", node, 1..=self.machines(), a_node)?;
         }
         self.check_bounds()?;
         for (_, level, starts) in self.old_builds() {
@@ -506,6 +514,6 @@ mod tests {
         let text = "seed = 1\nnodes = 3\nfaults_ms = 1000\nhealing_ms = 5000\n\
                     [[faults]]\nat_ms = 10\nfault = \"crash\"\nnode = 4\n";
         let error = Scenario::parse(text).expect_err("there is no node 4");
-        assert!(error.to_string().contains("faults.node is 4"), "{error}");
+        assert!(error.to_string().contains("a node of a fault is 4"), "{error}");
     }
 }

@@ -77,7 +77,7 @@ fn a_bad_request_is_refused_with_its_cause() {
         (json!({ "source": { "seed": ["ten", "operations"] } }), "`ten` is not a seed"),
         (json!({ "source": { "seed": [u64::MAX.to_string(), "operations"] } }), "must be at most"),
         (json!({ "source": { "seed": ["1", "tour"] } }), "the lockstep world"),
-        (json!({ "source": { "file": DEFAULT }, "add": absent_node }), "faults.node is 9"),
+        (json!({ "source": { "file": DEFAULT }, "add": absent_node }), "a node of a fault is 9"),
     ] {
         let error = run(&request).expect_err("it is refused");
         assert!(error.contains(cause), "{error}");

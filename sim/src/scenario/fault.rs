@@ -111,6 +111,7 @@ pub enum Fault {
         blink: bool,
     },
     /// All links work again.
+    #[serde(deserialize_with = "no_fields")]
     Heal,
     /// A power failure: the process dies, and any unsynced write may be dropped.
     Crash {
@@ -128,6 +129,7 @@ pub enum Fault {
         for_ms: u64,
     },
     /// All nodes lose power in the same instant.
+    #[serde(deserialize_with = "no_fields")]
     CrashAll,
     /// The process is killed but the machine stays up, so unsynced writes survive.
     Kill {
@@ -365,6 +367,7 @@ pub enum Fault {
         outlook: FaultOutlook,
     },
     /// In the lockstep world with the workload `operations`: the first client sends one more message to `q0`.
+    #[serde(deserialize_with = "no_fields")]
     Send,
     /// With the workload `volumes`: the machine loses power, and its volume is exchanged for an empty one.
     VolumeLoss {
@@ -512,7 +515,24 @@ pub fn follow_time_server(nodes: &[u64], by_ms: i64, slew_ppm: u32) -> Vec<(u64,
     steps
 }
 
+/// Serde would ignore the fields of a variant that has none.
+fn no_fields<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<(), D::Error> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct NoFields {}
+    NoFields::deserialize(deserializer).map(drop)
+}
+
 impl Fault {
+    /// The longest time by which this fault moves a clock or delays something, in milliseconds.
+    pub(super) fn longest_shift_ms(&self) -> u64 {
+        let fields = serde_json::to_value(self).expect("a fault is an object");
+        // Every other `for_ms` ends with the faults.
+        let length = if matches!(self, Self::Outage { .. }) { "for_ms" } else { "delay_ms" };
+        let size = |key| fields[key].as_u64().or(fields[key].as_i64().map(i64::unsigned_abs));
+        size(length).max(size("by_ms")).unwrap_or(0)
+    }
+
     /// The name in scenario files.
     #[cfg_attr(any(feature = "sim", not(feature = "processes")), allow(dead_code))]
     pub(crate) fn name(&self) -> String {

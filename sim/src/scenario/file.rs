@@ -117,6 +117,9 @@ impl Scenario {
             let range = "0, because this workload has an operator of its own";
             check_range("admin.pause_ms", self.admin.pause_ms, 0..=0, range)?;
         }
+        for ms in self.faults.iter().map(|it| it.fault.longest_shift_ms()) {
+            check_range("the time span of a fault", ms, 0..=10u64.pow(13), "at most 10^13 ms")?;
+        }
         let (least_ms, range) = match world {
             World::Madsim | World::Gateway => {
                 (5, "at least 5 here, where each timer takes a millisecond")
@@ -223,6 +226,11 @@ mod tests {
             ("workloads = ['disasters']", "nodes is 3; it must be 6"),
             ("workloads = ['volumes']\nadmin.pause_ms = 400", "admin.pause_ms is 400"),
             ("engine.heartbeat_interval_ms = 1", "heartbeat_interval_ms is 1"),
+            ("engine.election_timeout_ms = 0", "election_timeout_ms is 0"),
+            ("engine.heartbeat_interval_ms = 5000", "must be above engine.heartbeat_interval_ms"),
+            ("faults = [{ at_ms = 0, fault = 'heal', node = 1 }]", "unknown field `node`"),
+            ("faults = [{ at_ms = 0, fault = 'crash_all', for_ms = 1 }]", "unknown field `for_ms`"),
+            ("faults = [{ at_ms = 0, fault = 'outage', for_ms = 9_000_000_000_000_000 }]", "10^13"),
             (&bound("DROPS_MAX"), "no bound is named DROPS_MAX"),
             (&bound("MOVES_PER_ENTRY_MAX"), "MOVES_PER_ENTRY_MAX is 0; it must be 1 to 4096"),
         ] {
