@@ -7,14 +7,13 @@
 //! leader's work; `engine` applies what becomes committed.
 
 use super::message::{AppendOutcome, Body, Standing};
-use super::progress::{Flow, Progress};
+use super::progress::Progress;
 use super::role::{Leader, Reads, Role};
 use super::{Output, Raft};
 use crate::ids::{LogIndex, LogPosition, NodeId};
 use crate::probes;
 use crate::record::Record;
 use crate::time::Micros;
-use crate::time::stall::{SERVICE_PATIENCE, Work};
 use alloc::vec::Vec;
 
 impl Raft {
@@ -85,11 +84,14 @@ impl Raft {
         let is_read_round_due = self.begin_read_round(is_heartbeat_due, now);
         let mut at = 0;
         while let Some(follower) = self.follower_at(at) {
+            at += 1;
+            if self.lets_time_out(follower, now) {
+                continue;
+            }
             if is_heartbeat_due || is_read_round_due {
                 self.send_heartbeat(follower, now, out);
             }
             self.send_entries(follower, now, out);
-            at += 1;
         }
         if is_heartbeat_due {
             self.dismiss_departed(now);
@@ -107,41 +109,17 @@ impl Raft {
     /// Thesis §6.2: a leader that has not heard a quorum for an election timeout is deposed or cut
     /// off, and must not let its clients wait.
     fn hears_quorum(&self, now: Micros) -> bool {
-        let heard_at = self.quorum_of(now, Micros::ZERO, |progress| progress.responded_at);
-        now.since(heard_at) <= self.quorum_timeout(now)
+        self.quorum_silence(now) <= self.quorum_timeout(now)
     }
 
-    /// A follower has refused a pre-vote for this leader's sake, so a member that does not hear the leader is alive.
-    ///
-    /// Deviates from thesis §6.2, where any answer keeps a leader in office: members whose disks hang still answer.
-    pub(super) fn on_rival_refused(&mut self, now: Micros, out: &mut Vec<Output>) {
-        self.watch_quorum(now);
-        let patience = Work::Write.patience(self.settings.election_timeout, &self.timing.persists);
-        if self.timing.blocked.has_lasted(patience.max(SERVICE_PATIENCE), now) {
-            probes::Probe("a leader steps down because the disks of its quorum hang").hit();
-            self.become_follower(self.term, None, now, out);
-        }
+    /// How long ago this leader has last heard a quorum.
+    fn quorum_silence(&self, now: Micros) -> Micros {
+        now.since(self.quorum_of(now, Micros::ZERO, |progress| progress.responded_at))
     }
 
-    /// Notes whether unfit members keep this leader from committing, while its other followers could be a quorum with
-    /// the members that it does not reach.
-    fn watch_quorum(&mut self, now: Micros) {
-        let Role::Leader(role) = &self.role else { return };
-        let (commit, durable) = (self.commit_index, self.log.durable_index());
-        let timeout = self.settings.election_timeout;
-        let can_store = |is_fit: bool, stored: LogIndex| is_fit || stored > commit;
-        let is_blocked = commit < self.log.last_index()
-            && !self.quorum_of(can_store(self.is_fit, durable), false, |it| {
-                it.is_near(timeout, now) && can_store(it.standing.is_fit, it.match_index)
-            })
-            && self
-                .quorum_of(false, false, |it| !it.is_near(timeout, now) || it.match_index > commit);
-        let stored = role.followers.iter().map(|(_, it)| match &it.flow {
-            Flow::Snapshot(sending) => sending.acked,
-            Flow::Probe | Flow::Replicate(_) => it.match_index.0,
-        });
-        let point = is_blocked.then(|| (self.term, stored.fold(commit.0, u64::wrapping_add)));
-        self.timing.blocked.observe(point, now);
+    /// Whether a heartbeat has waited this long for the answers of a quorum.
+    pub(crate) fn is_unanswered_for(&self, span: Micros, now: Micros) -> bool {
+        self.quorum_silence(now) > self.settings.heartbeat_interval + span
     }
 
     /// The greatest value that a quorum has reached, where this member has reached `own`.

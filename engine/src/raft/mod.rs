@@ -13,6 +13,7 @@
 
 #[cfg(feature = "lowered-bounds")]
 mod beliefs;
+mod blocked;
 mod compact;
 mod conflict;
 mod election;

@@ -5,7 +5,7 @@
 //! | [`Write`](Work::Write) | the oldest persist becomes durable | unfit to lead |
 //! | [`Read`](Work::Read) | any read completes | unfit to lead |
 //! | [`Apply`](Work::Apply) | the applied index moves | unfit to lead |
-//! | [a leader's service](SERVICE_PATIENCE) | it takes a turn, applies a command, or reads a response | mark an outage |
+//! | [a leader's service](SERVICE_PATIENCE) | it takes a turn, applies a command, reads a response, or hears a quorum | mark an outage |
 //!
 //! Two guarantees follow, which the simulator checks (`sim::oracle::stalls`). No stall is reported before the work has
 //! waited for its patience on a fast disk. One that lasts for its patience is reported by the next health check.
@@ -79,8 +79,13 @@ impl<P: PartialEq> Wait<P> {
         self.0.iter_mut().for_each(|(_, since)| *since = *since + span);
     }
 
+    /// How long work has waited, if it does.
+    pub(crate) fn length(&self, now: Micros) -> Option<Micros> {
+        self.0.as_ref().map(|(_, since)| now.since(*since))
+    }
+
     pub(crate) fn has_lasted(&self, patience: Micros, now: Micros) -> bool {
-        self.0.as_ref().is_some_and(|(_, since)| now.since(*since) >= patience)
+        self.length(now).is_some_and(|it| it >= patience)
     }
 }
 
