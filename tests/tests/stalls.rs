@@ -4,15 +4,16 @@
 use crate::leaps::{boot_with, wait};
 use engine::agreement::LEVEL_MAX;
 use engine::api::{Request, Token};
-use engine::host;
+use engine::host::{self, Cluster, Host, MemoryDisk, Session};
+use engine::ids::NodeId;
 use engine::limits::Limits;
 use engine::replica::driver::Input;
 use engine::state_machine::StateMachine;
 use engine::storage::disk::Lane;
 use engine::time::Micros;
 use queues::{
-    Action, Command, Inquiry, Operation, Outcome, QueueSettings, ReceiveMode, Retention, Target,
-    fixtures,
+    Action, Command, Inquiry, Operation, Outcome, QueueSettings, Queues, ReceiveMode, Retention,
+    Target, fixtures,
 };
 use sim::disk::SimDisk;
 use tests::sole_voter::{SoleVoter, identity};
@@ -95,6 +96,41 @@ fn a_grace_period_follows_a_hanging_read() {
         let request = receive(node);
         hang(node, Lane::Read, request, millis);
     });
+}
+
+#[test]
+fn a_grace_period_follows_a_silent_quorum_that_does_not_depose_its_idle_leader() {
+    let limits = Limits::default();
+    let mut nodes = Cluster::new((1..=2).map(|node| {
+        let identity = host::founder(node, 2);
+        let mut config = host::config(&identity, &limits);
+        config.election_timeout = Micros::from_secs(20);
+        let disk = host::formatted(MemoryDisk::default(), &identity);
+        let mut host =
+            Host::open(config, Queues::new(&limits), host::clocks(Micros::ZERO), disk).unwrap();
+        (1..=2).for_each(|it| host.replica.note_level(NodeId(it), LEVEL_MAX));
+        host
+    }));
+    nodes.run_until("the level", |it| it.replicas().all(|it| it.agreement().level == LEVEL_MAX));
+    let mut session = Session::from_response(&nodes.ask_leader(&Session::open_request()));
+    let retention =
+        Retention { max_age_millis: Some(MAX_AGE_SECONDS * 1_000), ..Retention::default() };
+    for command in
+        [Command::Configure { queue: "q".into(), retention }, fixtures::send("q", 0..10, 10)]
+    {
+        nodes.ask_leader(&session.request(&fixtures::encode(&command)));
+    }
+    let leader = nodes.elect();
+    let messages_after = |nodes: &mut Cluster<Queues>, seconds| {
+        let end = nodes.elapsed() + Micros::from_secs(seconds);
+        nodes.run_until("time to pass", |it| it.elapsed() >= end);
+        nodes.host(leader).replica.machine().message_count()
+    };
+    nodes.cut_off.insert(NodeId(3 - leader.0));
+    messages_after(&mut nodes, MAX_AGE_SECONDS + 3);
+    nodes.cut_off.clear();
+    assert_eq!(messages_after(&mut nodes, MAX_AGE_SECONDS - 1), 10);
+    assert_eq!(messages_after(&mut nodes, 4), 0);
 }
 
 #[test]

@@ -87,7 +87,8 @@ impl<S: StateMachine> Engine<S> {
         let is_reading = self.bodies.longest_wait(now) >= SERVICE_PATIENCE;
         let it = &mut self.outages;
         it.commands.observe(has_commands.then_some(applied), now);
-        let is_blocked = it.commands.has_lasted(SERVICE_PATIENCE, now);
+        let is_blocked = it.commands.has_lasted(SERVICE_PATIENCE, now)
+            || !has_commands && self.raft.is_unanswered_for(SERVICE_PATIENCE, now);
         if (was_frozen || is_blocked || is_reading) && it.marked_at != Some(now) {
             it.unmarked_at = Some(now);
         }
