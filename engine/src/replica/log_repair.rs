@@ -233,8 +233,10 @@ impl<S: StateMachine> Replica<S> {
         effects: &mut Effects<S>,
     ) {
         let LogRepairMessage { log, body } = message;
+        crate::probes::Probe("a repair response is the first input of its turn")
+            .hit_if(self.is_turn_over && matches!(body, LogRepairBody::Response(..)));
         match body {
-            _ if self.failure().is_some() => {}
+            _ if !self.admit_input(0) => {}
             LogRepairBody::Request { first, count } => {
                 if self.raft().membership().is_voter(from) {
                     let end = self.log_repair.requested_ends.entry(from).or_default();
