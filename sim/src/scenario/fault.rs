@@ -530,7 +530,7 @@ impl Fault {
         // Every other `for_ms` ends with the faults.
         let length = if matches!(self, Self::Outage { .. }) { "for_ms" } else { "delay_ms" };
         let size = |key| fields[key].as_u64().or(fields[key].as_i64().map(i64::unsigned_abs));
-        size(length).max(size("by_ms")).unwrap_or(0)
+        size(length).max(size("by_ms")).max(size("by_us").map(|us| us / 1_000)).unwrap_or(0)
     }
 
     /// The name in scenario files.

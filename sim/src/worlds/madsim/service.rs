@@ -6,13 +6,15 @@ use super::cluster::Cluster;
 use super::disk::MachineDisk;
 use super::hosts::{Subnet, address, address_behind_proxy};
 use super::machine::ProcessState;
-use super::world::{MachineHandle, SharedWorld, kind};
+use super::world::{MachineHandle, SharedWorld, World, kind};
 use super::{tcp_faults, time_servers};
-use crate::checkers::oracle::Rule;
+use crate::checkers::oracle::{Rule, excuses};
 use crate::support::streams::Stream;
 use crate::trace::NodeEventKind;
 use crate::worlds::real_nodes::{lock, node_index};
 use engine::ids::Term;
+use engine::replica::OpenError;
+use engine::storage::StorageError;
 use madsim::runtime::Handle;
 use madsim::task::NodeId as HostId;
 use madsim_tokio::sync::Semaphore;
@@ -21,6 +23,8 @@ use node::{ClockPort, DiskPort, MachinePorts, NodeConfig, RunOptions};
 use std::any::Any;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::error::Error;
+use std::iter::successors;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -29,7 +33,7 @@ use std::time::Duration;
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The error that ends a simulated service, and fails its run.
-pub type ServiceError = Box<dyn std::error::Error + Send + Sync>;
+pub type ServiceError = Box<dyn Error + Send + Sync>;
 
 pub(super) type Service =
     Arc<dyn Fn(Host) -> Pin<Box<dyn Future<Output = Result<(), ServiceError>>>> + Send + Sync>;
@@ -153,6 +157,17 @@ pub(super) fn start_all(shared: &SharedWorld, cluster: &Cluster, service: &Servi
     hosts
 }
 
+/// Whether the node could not open its directory on a full disk, where no node could. It is started again later.
+fn is_for_lack_of_space(error: &(dyn Error + 'static), world: &World, node: u64) -> bool {
+    let machine = &world.machines[node_index(node)];
+    let open = successors(Some(error), |&it| it.source()).find_map(|it| it.downcast_ref());
+    open.is_some_and(|it| {
+        matches!(it, OpenError::Storage(StorageError::Disk(error)) if error.is_full)
+            && excuses::check(world.now_us(), machine.id, it, &machine.disk, &world.scenario)
+                .is_ok()
+    })
+}
+
 async fn run(machine: MachineHandle, cluster: Cluster, store: Store, service: Service) {
     let (shared, node) = (machine.shared.clone(), machine.node);
     let (process, asked_to_stop) = {
@@ -185,7 +200,9 @@ async fn run(machine: MachineHandle, cluster: Cluster, store: Store, service: Se
     let mut world = shared.lock();
     world.trace_node_event(node, NodeEventKind::Refuses, &format!("exits: {result:?}"));
     world.machine(node).end_incarnation(ProcessState::Stopped);
-    if let Err(error) = result {
+    if let Err(error) = result
+        && !is_for_lack_of_space(&*error, &world, node)
+    {
         world.report_violation(
             Rule::Application,
             format!("the service on node {node} has failed: {error}"),
