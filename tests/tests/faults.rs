@@ -99,6 +99,27 @@ fn a_leader_that_cannot_commit_stays_while_no_rival_is_alive() {
 }
 
 #[test]
+fn a_failover_to_a_restarted_node_does_not_make_lagging_log_time_leap() {
+    for jumps_s in [[180, 180, 180], [180, 360, 540]] {
+        let jump = |(node, seconds): (u64, i64)| Fault::ClockJump { node, by_ms: seconds * 1_000 };
+        let servers = Fault::WrongTime { servers: 3, walls: false, by_ms: 180_000 };
+        let mut faults =
+            Vec::from_iter((1..).zip(jumps_s).map(jump).chain([servers]).map(|it| (1_000, it)));
+        for (at_ms, node) in [(3_000, 2), (4_000, 3)] {
+            faults.extend([(at_ms, Fault::Kill { node }), (at_ms + 100, Fault::Restart { node })]);
+        }
+        faults.push((9_000, Fault::Kill { node: 1 }));
+        let mut scenario = calm(1, faults);
+        (scenario.engine.priorities, scenario.faults_ms) = (vec![2, 0, 0], 13_000);
+        let run = run_traced(&scenario, Trace::hash_only());
+        assert!(run.outcome.verdict.is_ok(), "{}", run.outcome.verdict);
+        let stamps = Vec::from_iter(run.log.entries().iter().map(|it| it.stamp.millis()));
+        let longest_gap = stamps.array_windows().map(|[one, next]| next - one).max();
+        assert!(longest_gap.is_some_and(|it| it < 5_000), "{longest_gap:?} with {jumps_s:?}");
+    }
+}
+
+#[test]
 fn poor_links_and_long_tails_are_borne() {
     for shape in [
         LatencyDistribution::Uniform,

@@ -10,6 +10,7 @@ use super::Engine;
 use crate::agreement::{LEVEL_SAFE_DEFAULTS, LEVEL_TIMELINE, SettingsChange};
 use crate::api::{AskError, Rejection, Token};
 use crate::hlc::Hlc;
+use crate::ids::NodeId;
 use crate::limits::OUTAGE_GRACE_MILLIS_MAX;
 use crate::limits::bounds::LEAP_MILLIS_MAX;
 use crate::record::{EntryKind, Record};
@@ -17,7 +18,8 @@ use crate::state_machine::StateMachine;
 use crate::state_machine::unstable::Capabilities;
 use crate::time::{Micros, Now};
 use crate::timekeeping::{
-    ClusterTimeWait, TOLERANCE, TimeChange, TimeRequest, Timeline, TimelineStatus, ahead, is_exact,
+    ClusterTimeWait, TOLERANCE, TimeChange, TimeMessage, TimeRequest, Timeline, TimelineStatus,
+    ahead, is_exact,
 };
 
 /// The interval at which a leader rechecks whether message expiry must stay paused after a jump of log time.
@@ -41,7 +43,8 @@ pub(super) struct LogTimeJumpState {
     is_provisional: bool,
     /// Whether this process has seen a timestamp that another member issued after it had set its own log time.
     has_observed: bool,
-    /// Whether this process has, as leader, timestamped an entry with client commands by its present log time.
+    /// Whether client commands were timestamped by this process's present log time: by itself as leader, or by the
+    /// leader from which it has that time.
     has_served: bool,
     /// Whether the log was restored from a backup or rescued after quorum loss, and no time change or commands were
     /// applied since.
@@ -114,6 +117,33 @@ impl<S: StateMachine> Engine<S> {
         self.leaps.is_provisional &= self.cluster_supports_timekeeping();
     }
 
+    /// A leader whose log time may lag tells it to whoever asks for the time. A restarted member would otherwise leap
+    /// past it, and end leases and delays early at the next change of leader.
+    pub(super) fn tell_log_time(&mut self, now: Now, to: NodeId, id: u64) {
+        if self.raft.is_leader()
+            && self.agreement().level >= LEVEL_SAFE_DEFAULTS
+            && (self.leaps.has_served || self.is_log_time_initialised())
+            && self.log_time_error(now) != Some(0)
+        {
+            self.time.send(to, TimeMessage::LogTime { id, micros: self.log_time(now).0 });
+        }
+    }
+
+    /// Takes over a leader's log time, unless it is far off or has come late.
+    pub(super) fn adopt_log_time(&mut self, now: Now, from: NodeId, id: u64, told: Micros) {
+        let own = self.log_time(now);
+        if let Some(age) = self.time.question_age(now, from, id)
+            && age + age <= TOLERANCE
+            && self.raft.leader().is_none_or(|it| it == from)
+            && own.0.abs_diff(told.0) / 1_000 <= LEAP_MILLIS_MAX.get()
+        {
+            crate::probes::Probe("a follower returns to its leader's log time")
+                .hit_if(own > told + TOLERANCE);
+            self.clock.step_log_time(self.time.steady(now), own.clamp(told, told + age));
+            self.leaps.has_served = true;
+        }
+    }
+
     /// Whether log time is not yet synchronised since startup, so that a leader should not timestamp commands with it.
     fn is_log_time_unsynchronised(&self) -> bool {
         !self.is_log_time_initialised() && self.time.is_kept() && self.clock.last() != Hlc::ZERO
@@ -167,7 +197,7 @@ impl<S: StateMachine> Engine<S> {
             && let Some(target) = self.log_time_jump_target(now)
             && !self.is_large_time_jump(now, target)
         {
-            self.set_log_time(now, target);
+            self.set_log_time(now, if self.leaps.has_served { self.log_time(now) } else { target });
         }
     }
 

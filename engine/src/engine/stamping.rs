@@ -72,6 +72,13 @@ impl<S: StateMachine> Engine<S> {
 
     /// Handles a timekeeping message from another member.
     pub fn on_time_message(&mut self, now: Now, from: NodeId, message: &TimeMessage) {
+        match *message {
+            TimeMessage::Question { id } => self.tell_log_time(now, from, id),
+            TimeMessage::LogTime { id, micros } => {
+                self.adopt_log_time(now, from, id, Micros(micros))
+            }
+            TimeMessage::Answer { .. } => {}
+        }
         if let Some(round_trip) = self.time.on_message(now, from, message) {
             self.on_time_round_trip(now, from, round_trip);
         }

@@ -92,6 +92,13 @@ pub enum TimeMessage {
         /// The sender's clocks at the time of answering.
         report: Report,
     },
+    /// Precedes the answer of a leader whose log time may differ from cluster time. Since level 11.
+    LogTime {
+        /// The nonce of the question.
+        id: u64,
+        /// The log time by which the sender serves, in microseconds.
+        micros: u64,
+    },
 }
 
 /// I/O that timekeeping requests. Best effort: any of it may fail.
@@ -338,12 +345,22 @@ impl Timekeeper {
     ) -> Option<Micros> {
         match message {
             TimeMessage::Question { id } => {
-                let answer = TimeMessage::Answer { id: *id, report: self.report(now) };
-                self.effects.push(TimeEffect::Send { to: from, message: answer });
+                self.send(from, TimeMessage::Answer { id: *id, report: self.report(now) });
                 None
             }
             TimeMessage::Answer { id, report } => self.on_answer(now, from, *id, report),
+            TimeMessage::LogTime { .. } => None,
         }
+    }
+
+    pub(crate) fn send(&mut self, to: NodeId, message: TimeMessage) {
+        self.effects.push(TimeEffect::Send { to, message });
+    }
+
+    /// How long ago the open question `id` was sent to `member`.
+    pub(crate) fn question_age(&self, now: Now, member: NodeId, id: u64) -> Option<Micros> {
+        let (_, asked_at) = self.members.get(&member)?.asked.filter(|it| it.0 == id)?;
+        Some(self.steady(now).since(asked_at))
     }
 
     fn on_answer(&mut self, now: Now, from: NodeId, id: u64, report: &Report) -> Option<Micros> {
