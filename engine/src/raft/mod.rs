@@ -8,8 +8,8 @@
 //! Read `role` for the states, then `election`, `follower` with `install`, and `leader` with `replicate`, `reads`,
 //! `reconfigure` and `transfer`; `log`, `membership_history`, `progress` and `quorum` are their bookkeeping.
 //! `promises` has what a member must never forget, and what waits for the disk. `timeout` and `liveness` fit the
-//! timers to far and slow links. `uncertain_tail` has the elections after a torn write, and `log_repair` with
-//! `log_outline` the repair of a log without a leader.
+//! timers to far and slow links, and `blocked` deposes a leader that cannot commit. `uncertain_tail` has the elections
+//! after a torn write, and `log_repair` with `log_outline` the repair of a log without a leader.
 
 #[cfg(feature = "lowered-bounds")]
 mod beliefs;
