@@ -61,7 +61,7 @@ fn a_watch_that_skips_repeats_or_reorders_a_change_is_rejected() {
 #[test]
 fn a_node_that_cannot_start_on_a_full_disk_does_not_fail_its_service() {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/corruption-on-a-full-disk.toml");
-    let output = crate::sim(&["replay", file, "--world", "madsim"]);
+    let output = sim(&["replay", file, "--world", "madsim"]);
     let trace = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && trace.contains("no space left"), "{trace}");
 }
