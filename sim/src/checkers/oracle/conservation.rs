@@ -87,7 +87,7 @@ impl Ledger {
             );
         }
         if let Some((command, reply)) = cause {
-            self.check_transaction(command, reply, &facts)?;
+            self.check_transaction(command, reply, &facts, model.journal_len_after_command)?;
         }
         let removal = cause.and_then(|(command, reply)| Removal::of(command, reply));
         for (position, fact) in facts {
@@ -146,18 +146,24 @@ impl Ledger {
     }
 
     /// Checks that a transaction has changed messages if and only if it was committed, and made the copies it reports.
+    /// The first `own_count` of the `facts` are its own.
     fn check_transaction(
         &self,
         command: &Request,
         reply: &Reply,
         facts: &[(Position, MessageChange)],
+        own_count: usize,
     ) -> Result<(), Violation> {
         let Request::Transaction(transaction) = command else {
             return Ok(());
         };
         let Some(Outcome::Committed(results)) = Outcome::of(reply) else {
-            // A limit may drop messages after any command; the caller checks those.
-            let changed = facts.iter().find(|(_, it)| !matches!(it, MessageChange::Departed(_)));
+            // The caller checks removals.
+            let is_change = |it: &&(_, _)| !matches!(it.1, MessageChange::Departed(_));
+            let (own, of_limits) = facts.split_at(own_count);
+            engine::probes::Probe("a limit changes a message after a refused transaction")
+                .hit_if(of_limits.iter().any(|it| is_change(&it)));
+            let changed = own.iter().find(is_change);
             return changed.map_or(Ok(()), |(position, _)| {
                 Err(self.violation_for(*position, "was changed by a transaction that was refused"))
             });

@@ -131,6 +131,8 @@ pub struct QueueModel {
     pub(crate) pairs: FeaturePairs,
     /// The changes to messages since the last `take_journal`; `None` until its first call.
     journal: Option<Vec<(Position, MessageChange)>>,
+    /// The length of the journal after the last command itself. Limits act after any command, and have made the rest.
+    pub(super) journal_len_after_command: usize,
 }
 
 impl QueueModel {
@@ -167,6 +169,7 @@ impl QueueModel {
             leaps: leaps::LogTimeJumps::default(),
             pairs: FeaturePairs::default(),
             journal: None,
+            journal_len_after_command: 0,
         }
     }
 
@@ -538,6 +541,7 @@ impl QueueModel {
             Request::Command(it) => self.apply_plain_command(context, it, ids),
             Request::Query(_) | Request::Inquiry(_) => unreachable!("{command:?} is a read"),
         };
+        self.journal_len_after_command = self.journal.as_ref().map_or(0, Vec::len);
         for (queue, position) in std::mem::take(&mut self.oversized) {
             self.drop_message(queue, position, DropCause::SizeLimit, None);
         }
