@@ -64,8 +64,14 @@ impl<S: StateMachine> Engine<S> {
 
     /// No member has supplied this record. Replication cannot get a follower past it, but a snapshot can.
     pub(crate) fn bypass_missing_record(&mut self, index: LogIndex) {
-        if self.raft.is_leader() && self.raft.base().index < index && index <= self.applied_index {
+        if index <= self.raft.base().index || index > self.applied_index {
+            return;
+        }
+        if self.snapshot_index() < self.applied_index {
             self.snapshots.request_snapshot_covering(self.applied_index);
+        } else {
+            // The log starts at the previous snapshot, and a further one may need these followers for a commit.
+            self.raft.send_snapshot_instead_of(index, self.turned_at);
         }
     }
 

@@ -371,10 +371,7 @@ impl<S: StateMachine> Engine<S> {
                 self.raft.request_snapshot();
                 continue;
             }
-            if index > self.raft.base().index && !is_unapplied {
-                // Replication cannot get a follower past this entry. A new snapshot moves the log's start beyond it.
-                self.snapshots.request_snapshot_covering(self.applied_index);
-            }
+            self.bypass_missing_record(index);
             let is_needed =
                 is_unapplied || self.live.is_referenced(index) || replied.contains(&index);
             if is_needed && self.repair.lost.insert(index) {

@@ -157,6 +157,21 @@ impl Raft {
         progress.flow = Flow::Snapshot(Sending::new(meta, now));
     }
 
+    /// No member has the entry at `index`, which the newest snapshot covers. The followers that need it next get that
+    /// snapshot, and a log that begins at its end.
+    pub(crate) fn send_snapshot_instead_of(&mut self, index: LogIndex, now: Micros) {
+        let Some(meta) = self.snapshot.clone().filter(|it| it.last.index >= index) else { return };
+        let Role::Leader(role) = &mut self.role else { return };
+        for (_, progress) in &mut role.followers {
+            if progress.next_index == index && !matches!(progress.flow, Flow::Snapshot(_)) {
+                probes::Probe("a snapshot replaces an entry that no member has").hit();
+                (progress.is_fetching, progress.is_joining) = (false, false);
+                progress.flow =
+                    Flow::Snapshot(Sending::new(meta.clone().with_base(meta.last), now));
+            }
+        }
+    }
+
     /// A follower needs a snapshot that covers `at_least`.
     pub(super) fn on_wants_snapshot(
         &mut self,

@@ -153,7 +153,7 @@ impl<S: StateMachine> Replica<S> {
         let tried =
             self.engine.next_missing_record(repair.missing_from).filter(|_| has_tried_record);
         repair.missing_from = tried.map_or(LogIndex::ZERO, LogIndex::next);
-        if let Some(index) = tried {
+        if let Some(index) = tried.filter(|_| self.engine.raft().is_leader()) {
             self.engine.bypass_missing_record(index);
         }
     }
