@@ -175,6 +175,8 @@ old_rules! {
         default_retention_is_unfenced,
         /// The final eviction of a dropped message is not recorded as a loss.
         evictions_are_unreported,
+        /// A copy that is dropped during its queue's copy delay loses the rest of that.
+        drop_ends_copy_delay,
         /// A change of a schedule gives its queue no new revision.
         schedules_keep_the_revision,
         /// A message that moves to another queue loses the protection of suspended expiry.

@@ -162,8 +162,13 @@ impl State {
 
     /// Drops a message that is in a queue, whatever its state.
     pub(super) fn drop_message(&mut self, slot: Slot, cause: DropCause) {
-        let is_scheduled = self.messages.is_scheduled(slot, &self.messages[slot]);
-        let delay = is_scheduled.then(|| self.leases.find(self.messages.position(slot))).flatten();
+        let message = &self.messages[slot];
+        let is_scheduled = self.messages.is_scheduled(slot, message);
+        let is_early = message.state() == MessageState::Delayed && message.is_never_delivered();
+        let keeps_delay = if self.legacy.drop_ends_copy_delay() { is_scheduled } else { is_early };
+        engine::probes::Probe("a copy is dropped during its copy delay")
+            .hit_if(keeps_delay && !is_scheduled);
+        let delay = keeps_delay.then(|| self.leases.find(self.messages.position(slot))).flatten();
         let due = delay.map(|it| it.until).filter(|due| self.is_ahead(*due));
         self.prepare_state_change(slot);
         if self.drop_hidden(slot, cause, None)

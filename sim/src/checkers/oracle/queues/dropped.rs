@@ -121,9 +121,11 @@ impl QueueModel {
         if !self.keeps_dropped() || queue.is_room || queue.is_topic {
             return;
         }
-        message.dropped_due = message.holder.held_until().filter(|due| {
-            message.is_scheduled() && *due > self.now && message.holder != super::leaps::HIDDEN
-        });
+        let keeps_delay = message.is_scheduled() || self.has_safe_defaults() && message.is_early();
+        message.dropped_due = message
+            .holder
+            .held_until()
+            .filter(|due| keeps_delay && *due > self.now && message.holder != super::leaps::HIDDEN);
         message.cause = failure.or(message.cause);
         self.keep(&queue.name.clone(), cause, message);
     }

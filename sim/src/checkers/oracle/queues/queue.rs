@@ -131,9 +131,12 @@ impl QueuedMessage {
 
     /// Whether it waits for its producer's delay.
     pub(super) fn is_scheduled(&self) -> bool {
-        matches!(self.holder, HoldState::Delay { .. })
-            && self.attempts == self.attempts_before
-            && !self.is_undated_copy
+        self.is_early() && !self.is_undated_copy
+    }
+
+    /// Whether it waits for that, or for its queue's copy delay.
+    pub(super) fn is_early(&self) -> bool {
+        matches!(self.holder, HoldState::Delay { .. }) && self.attempts == self.attempts_before
     }
 
     pub(super) fn counted_deliveries(&self) -> u32 {
