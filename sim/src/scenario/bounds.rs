@@ -94,6 +94,9 @@ impl Scenario {
         let needed = match bound.name {
             "SESSION_WINDOW" => self.workload.window.max(self.workload.block_commands_max) as u64,
             "VOTERS_MAX" | "MEMBERS_MAX" => self.nodes,
+            // An idle leader ticks three times in it, and followers have to learn of a commit between two ticks.
+            "LEAP_MILLIS_MAX" => 6 * self.engine.heartbeat_interval_ms,
+            "STATE_CHECK_MILLIS" => 2 * self.engine.heartbeat_interval_ms,
             // Each client has a connection to each node, as do the operator and the final probe client.
             "CLIENT_CONNECTIONS_MAX" => self.workload.clients + 2,
             // In some gateway runs, one client deliberately requests responses that are megabytes long.
