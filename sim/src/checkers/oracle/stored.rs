@@ -10,6 +10,7 @@ use engine::record::{ChecksumSeed, Record};
 use engine::replica::Replica;
 use engine::state_machine::StateMachine;
 use engine::storage::disk::FileName;
+use engine::storage::{Damage, Damaged};
 
 /// What was wrong, in words that follow "node N".
 type Finding = Result<(), String>;
@@ -84,7 +85,14 @@ pub(crate) fn check_start<S: StateMachine>(
 ) -> Result<(), Violation> {
     let (raft, first) = (replica.raft(), FileName::Segment(1));
     let is_compacted = disk.len_of(first).is_none() && !disk.is_injured(first);
-    let damaged = || replica.damaged_at_start().iter().map(|it| it.file);
+    // A lost last write may have been the reset for the snapshot, which is then left alone as if that was torn.
+    let is_last_write = |it: &&Damaged| matches!(it.damage, Damage::FlushShort { .. });
+    let damaged =
+        || replica.damaged_at_start().iter().filter(|it| !is_last_write(it)).map(|it| it.file);
+    engine::probes::Probe("a node with an empty log loses its last write").hit_if(
+        raft.last_index() == LogIndex::ZERO
+            && replica.damaged_at_start().iter().any(|it| is_last_write(&it)),
+    );
     let is_destroyed = raft.last_index() == LogIndex::ZERO
         && damaged().any(|file| matches!(file, FileName::Segment(_)));
     let is_intact = |file: &FileName| {
