@@ -39,7 +39,7 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 /// The initial members of a cluster decide to bootstrap it within this time of each other.
-const BOOTSTRAP_SKEW: Duration = Duration::from_secs(1);
+pub(super) const BOOTSTRAP_SKEW: Duration = Duration::from_secs(1);
 /// First and longest timeout per address, if a peer has several candidates; doubles each round.
 const ADDRESS_TIMEOUTS: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
 /// The connect timeout per socket address. A name may resolve to several, and the first may never answer.

@@ -17,7 +17,7 @@ use crate::net::connection::{
     AdmittedCaller, ConnectionError, ConnectionId, FrameReader, HANDSHAKE_BYTES_MAX,
     HANDSHAKE_TIMEOUT, HANDSHAKE_TIMEOUT_ERROR, Inbound, InboxBudget,
 };
-use crate::net::dialer::DialerContext;
+use crate::net::dialer::{BOOTSTRAP_SKEW, DialerContext};
 use crate::net::edge::Edge;
 use crate::net::handshake_slots::{HandshakeSlots, Slot};
 use crate::net::levels::ProtocolLevels;
@@ -263,9 +263,10 @@ impl Shared {
                         "refused node {from} at {address}: it and this node do not know each other by the same data \
                          directories"
                     )),
-                    // It is bootstrapping under a provisional id, or else logs the mismatch itself.
+                    // An initial member that is still bootstrapping has a provisional id for a moment.
                     (Refusal::WrongCluster { .. }, Caller::Peer { from, address, .. })
-                        if identity.members.iter().any(|it| (&it.0, &it.1) == (from, address)) => {}
+                        if self.started.elapsed() < BOOTSTRAP_SKEW
+ && identity.members.iter().any(|it| (&it.0, &it.1) == (from, address)) => {}
                     _ => self.warn(format_args!("refused the connection from {address}: {refusal}")),
                 }
                 return refuse(&mut wire, refusal).await.map(|()| None);
