@@ -16,6 +16,7 @@ const NONE: Limits = Limits {
     copy_delay_ms: 0,
     has_dead_letter_queue: false,
     has_expiry_queue: false,
+    has_quota: false,
     is_grouped: false,
     is_paused: false,
 };
