@@ -42,6 +42,17 @@ impl Queue<'_> {
                     && (is_grouped || self.is_due_first(older, newer))
             });
             let is_comparable = self.delay_ms(one) == 0 || followers.clone().next().is_some();
+            // A restored message joins the end of its queue, which is ahead of what the topic still holds back.
+            let followers = followers.filter(|(newer, it, _)| {
+                let may_be_restored = is_held_back
+                    && self.has(|it| matches!(it, Fact::Restores))
+                    && self.may_be_away(newer, it.receive.to, arrivals);
+                engine::probes::Probe(
+                    "a restored message may overtake those that a replay holds back",
+                )
+                .hit_if(may_be_restored && it.receive.to < first.receive.from);
+                !may_be_restored
+            });
             let overtaking = followers.map(|(newer, it, _)| (it.receive.to, newer.message));
             let overtaking =
                 overtaking.filter(|it| it.0 < first.receive.from).min_by_key(|it| it.0);
