@@ -163,6 +163,10 @@ impl<D: Disk, C: Fn() -> Duration, T: FnMut(RecoveryProgress, Duration)> Disk
 {
     fn list(&mut self) -> Result<Vec<(FileName, u64)>, DiskError> {
         let files = self.disk.list()?;
+        // Recovery lists the files several times.
+        if !self.segments.is_empty() {
+            return Ok(files);
+        }
         let mut indices = BTreeMap::new();
         let (mut newest, mut newest_bytes) = (LogIndex::ZERO, 0);
         for (file, bytes) in &files {
@@ -180,7 +184,6 @@ impl<D: Disk, C: Fn() -> Duration, T: FnMut(RecoveryProgress, Duration)> Disk
                 | FileName::SnapshotTemporary => {}
             }
         }
-        self.segments.clear();
         for (file, bytes) in &files {
             if let FileName::Segment(number) = *file {
                 let has_index = indices.contains_key(&number);
