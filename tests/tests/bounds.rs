@@ -59,7 +59,7 @@ const FIXED: &[(&str, &str)] = &[
         "a duration or tolerance of timekeeping and timeouts, which no amount of work or state runs into",
         "ANSWER_MAX ASK_AGAIN_MAX CANDIDATE_WAIT_MAX ERROR_PPB_MAX LATENCY_MAX MEMBER_AGE_MAX PAUSE_MAX REFERENCE_AGE_MAX REFUSED_PAUSE_MAX \
          READING_JITTER_MAX ROUND_TRIP_MAX SHORTFALL_MAX TIMEOUT_DOUBLINGS_MAX OUTAGE_GRACE_MILLIS_MAX \
-         POSTPONEMENT_MILLIS_MAX",
+         POSTPONEMENT_MILLIS_MAX TURN_INTERVAL_MAX",
     ),
 ];
 

@@ -63,12 +63,21 @@ fn a_split_vote_is_resolved_in_a_later_term() {
 fn no_promise_is_given_while_a_leader_is_heard() {
     for (waited_ms, is_granted) in [(0, false), (99, false), (100, true)] {
         let mut solo = SingleRaft::with_log(3, 1, &[1]);
-        solo.hear(2, append(1, position(1, 1), 0, Vec::new()));
+        solo.hear(2, append(1, position(1, 1), 1, Vec::new()));
         solo.now = solo.now + Micros::from_millis(waited_ms);
         let answer = solo.ask(3, pre_vote_request(2, position(1, 1)));
         let expected = pre_vote_response(if is_granted { 2 } else { 1 }, is_granted);
         assert_eq!(answer, [(3, expected)], "after {waited_ms} ms");
     }
+}
+
+/// An addition to the thesis: a leader that cannot commit has to learn that it keeps a rival from being elected.
+#[test]
+fn a_refusal_is_copied_to_the_leader_while_an_entry_is_uncommitted() {
+    let mut solo = SingleRaft::with_log(3, 1, &[1]);
+    solo.hear(2, append(1, position(1, 1), 0, Vec::new()));
+    let answers = solo.ask(3, pre_vote_request(2, position(1, 1)));
+    assert_eq!(answers, [3, 2].map(|to| (to, pre_vote_response(1, false))));
 }
 
 /// Thesis §9.6: a pre-vote requires a later term and a log that is at least as up to date.

@@ -8,6 +8,7 @@ use super::applications::{ALL, EUROPE, PAID, SUBJECTS, restore};
 use super::broker::{Answer, Request, Task};
 use super::checker::facts::{End, Fact, Item, Name, Span};
 use super::user::{Delivery, User, join_all, limits_of};
+use engine::probes::Probe;
 use queues::{
     Action, Backoff, Overflow, QueueSettings, ScheduleAction, ScheduleSettings, SeekTo, Settlement,
     TopicAction,
@@ -292,6 +293,7 @@ impl Graph<'_> {
             } else if !is_replaying && counts.iter().all(|(_, held)| *held == 0)
                 || user.now_ms() > since_ms + 6_000 + 4 * user.lease_ms
             {
+                Probe("a run ends before its replay does").hit_if(is_replaying);
                 let replaying = self.services.iter().filter(|_| is_replaying);
                 replaying.for_each(|it| user.declare(it.queue, Fact::StillReplaying));
                 return self.is_over.set(true);
@@ -377,6 +379,7 @@ impl Graph<'_> {
                 user.destroy(queue, &[Request::Queue(queue, Action::Purge)]).await;
             }
             if self.uses(Feature::Replays, 4) {
+                Probe("a replay begins beside restores").hit_if(self.has(Feature::Restores));
                 user.subscribe(
                     queue,
                     user.pick(self.topics),

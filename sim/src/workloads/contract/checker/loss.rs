@@ -45,13 +45,10 @@ impl Queue<'_> {
 
     /// Messages that outwait the run may use twice the queue's quota. A replay then waits for them.
     fn may_wait_in_its_topic(&self, send: &Send) -> bool {
-        let may_wait = send.message.subject.is_some()
+        send.message.subject.is_some()
             && self.has(|it| matches!(it, Fact::StillReplaying))
             && self.has(|it| matches!(it, Fact::Remaining(items) if !items.is_empty()))
-            && self.settings().any(|it| it.2.has_quota);
-        engine::probes::Probe("a replay waits behind messages that outwait the run")
-            .hit_if(may_wait);
-        may_wait
+            && self.settings().any(|it| it.2.has_quota)
     }
 
     fn may_discard(&self, fact: &Fact, span: Span, arrival: &Arrival) -> bool {

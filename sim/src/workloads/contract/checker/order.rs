@@ -43,15 +43,9 @@ impl Queue<'_> {
             });
             let is_comparable = self.delay_ms(one) == 0 || followers.clone().next().is_some();
             // A restored message joins the end of its queue, which is ahead of what the topic still holds back.
+            let may_be_passed = is_held_back && self.has(|it| matches!(it, Fact::Restores));
             let followers = followers.filter(|(newer, it, _)| {
-                let may_be_restored = is_held_back
-                    && self.has(|it| matches!(it, Fact::Restores))
-                    && self.may_be_away(newer, it.receive.to, arrivals);
-                engine::probes::Probe(
-                    "a restored message may overtake those that a replay holds back",
-                )
-                .hit_if(may_be_restored && it.receive.to < first.receive.from);
-                !may_be_restored
+                !(may_be_passed && self.may_be_away(newer, it.receive.to, arrivals))
             });
             let overtaking = followers.map(|(newer, it, _)| (it.receive.to, newer.message));
             let overtaking =
