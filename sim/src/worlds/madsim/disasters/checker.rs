@@ -206,7 +206,11 @@ impl Checker {
         };
         let is_at_hand = |node| {
             Site::of(machine).machines().any(|it| {
-                sites.machine(it).attached_us <= began_us
+                // One that waits for its supervisor cannot be found, however good its volume is.
+                let peer = sites.machine(it);
+                let is_up = it == machine || !peer.has_failed && peer.restarted_us <= began_us;
+                is_up
+                    && peer.attached_us <= began_us
                     && sites
                         .member(it)
                         .is_some_and(|it| (it.history, it.node) == (own.history, node))

@@ -45,6 +45,8 @@ pub(super) async fn run(deployment: Deployment, machine: u64) {
         (machine.command, std::mem::take(&mut machine.has_failed))
     };
     if has_failed {
+        let at_us = deployment.now_us() + RESTART_DELAY.as_micros() as u64;
+        deployment.lock().sites.machine_mut(machine).restarted_us = at_us;
         sleep(RESTART_DELAY).await;
     }
     let began_us = deployment.now_us();

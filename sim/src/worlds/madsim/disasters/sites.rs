@@ -80,6 +80,8 @@ pub(super) struct Machine {
     pub(super) command: Option<Command>,
     /// Its last process has ended with an error.
     pub(super) has_failed: bool,
+    /// When its supervisor last let it start again after a failure, or will.
+    pub(super) restarted_us: u64,
     /// That error advises renaming the copy.
     pub(super) has_unusable_copy: bool,
     /// When it was last seen to lead.
@@ -104,6 +106,7 @@ impl Sites {
                 attached_us: 0,
                 command: (site == Site::Production).then(|| Command::usual(site)),
                 has_failed: false,
+                restarted_us: 0,
                 has_unusable_copy: false,
                 led_us: None,
             });
