@@ -266,7 +266,7 @@ impl Shared {
                     // An initial member that is still bootstrapping has a provisional id for a moment.
                     (Refusal::WrongCluster { .. }, Caller::Peer { from, address, .. })
                         if self.started.elapsed() < BOOTSTRAP_SKEW
- && identity.members.iter().any(|it| (&it.0, &it.1) == (from, address)) => {}
+                            && identity.members.iter().any(|it| (&it.0, &it.1) == (from, address)) => {}
                     _ => self.warn(format_args!("refused the connection from {address}: {refusal}")),
                 }
                 return refuse(&mut wire, refusal).await.map(|()| None);
