@@ -114,7 +114,7 @@ pub(super) fn limits_of(it: &QueueSettings) -> Limits {
         copy_delay_ms: it.copy_delay_millis,
         has_dead_letter_queue: it.retention.dead_letter.is_some(),
         has_expiry_queue: it.expired_to.is_some(),
-        has_quota: it.share_bytes.is_some(),
+        quota_bytes: it.share_bytes,
         is_grouped: it.grouped,
         is_paused: it.paused,
     }

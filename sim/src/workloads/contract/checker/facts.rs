@@ -21,7 +21,7 @@ pub(crate) struct Limits {
     pub(crate) copy_delay_ms: u64,
     pub(crate) has_dead_letter_queue: bool,
     pub(crate) has_expiry_queue: bool,
-    pub(crate) has_quota: bool,
+    pub(crate) quota_bytes: Option<u64>,
     pub(crate) is_grouped: bool,
     pub(crate) is_paused: bool,
 }

@@ -7,6 +7,8 @@ use super::queue::{Arrival, Queue, Send};
 const RUN_MS_MAX: u64 = 86_400_000;
 /// The most bytes of a message besides its padding.
 const OVERHEAD_BYTES_MAX: u64 = 200;
+/// What a message of a grouped queue counts towards its quota.
+const MESSAGE_WEIGHT_MAX: u64 = 256;
 
 impl Queue<'_> {
     /// Whether a message has to be acknowledged here: no command or limit of its users explains that it is gone.
@@ -45,10 +47,13 @@ impl Queue<'_> {
 
     /// Messages that outwait the run may use twice the queue's quota. A replay then waits for them.
     fn may_wait_in_its_topic(&self, send: &Send) -> bool {
+        let is_full = |count: usize| {
+            let mut quotas = self.settings().filter_map(|it| it.2.quota_bytes);
+            quotas.any(|max| count as u64 * MESSAGE_WEIGHT_MAX >= 2 * max)
+        };
         send.message.subject.is_some()
             && self.has(|it| matches!(it, Fact::StillReplaying))
-            && self.has(|it| matches!(it, Fact::Remaining(items) if !items.is_empty()))
-            && self.settings().any(|it| it.2.has_quota)
+            && self.has(|it| matches!(it, Fact::Remaining(items) if is_full(items.len())))
     }
 
     fn may_discard(&self, fact: &Fact, span: Span, arrival: &Arrival) -> bool {

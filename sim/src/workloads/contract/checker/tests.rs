@@ -16,7 +16,7 @@ const NONE: Limits = Limits {
     copy_delay_ms: 0,
     has_dead_letter_queue: false,
     has_expiry_queue: false,
-    has_quota: false,
+    quota_bytes: None,
     is_grouped: false,
     is_paused: false,
 };
@@ -288,6 +288,37 @@ fn a_replay_holds_publications_back_in_their_order() {
         let start = [at(0, Fact::Subscribed { topic: "t", subjects: &["s"] }), at(0, replayed)];
         let rest = [sent(5, published(1)), sent(9, newer), ack(50, 0), ack(100, 2), ack(200, 1)];
         assert_eq!(finding(NONE, item(0), start.into_iter().chain(rest).collect()), expected);
+    }
+}
+
+#[test]
+fn only_a_message_that_may_have_been_restored_overtakes_what_a_replay_holds_back() {
+    let published = |number, ttl_ms| Item { to: "t", subject: Some("s"), ttl_ms, ..item(number) };
+    for (ttl_ms, restores, expected) in
+        [(Some(90), true, ""), (Some(90), false, "reordered"), (Some(5_000), true, "reordered")]
+    {
+        let replayed = Fact::Replayed { topic: "t", subjects: &["s"], is_complete: true };
+        let mut facts =
+            vec![at(0, Fact::Subscribed { topic: "t", subjects: &["s"] }), at(0, replayed)];
+        facts.extend(restores.then(|| at(0, Fact::Restores)));
+        facts.extend([sent(5, published(1, None)), sent(9, published(2, ttl_ms))]);
+        facts.extend([ack(50, 0), ack(100, 2), ack(200, 1)]);
+        assert_eq!(finding(NONE, item(0), facts), expected, "{ttl_ms:?}");
+    }
+}
+
+#[test]
+fn a_replay_may_outwait_the_run_only_at_twice_the_quota() {
+    for (quota_bytes, is_excused) in [(Some(128), true), (Some(129), false), (None, false)] {
+        let facts = vec![
+            at(0, Fact::Subscribed { topic: "t", subjects: &["s"] }),
+            sent(5, Item { to: "t", subject: Some("s"), ..item(1) }),
+            at(9, Fact::StillReplaying),
+            at(9, Fact::Remaining(vec![0])),
+        ];
+        let blocker = Item { delay_ms: 90_000_000, ..item(0) };
+        let finding = finding(Limits { quota_bytes, ..NONE }, blocker, facts);
+        assert_eq!(finding.is_empty(), is_excused, "{quota_bytes:?}: {finding}");
     }
 }
 
