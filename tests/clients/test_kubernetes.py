@@ -255,6 +255,7 @@ def test_the_last_release_upgrades_in_place_and_a_paused_rollout_repairs_a_pod(e
     assert kubernetes.wait_until_rolled_out() == [1, 2, 3]
     producer.check()
     kubernetes.sh(roll_back_and_finalise.splitlines()[1])
+    assert kubernetes.wait_until_rolled_out() == [1, 2, 3]
     kubernetes.sh("helm upgrade posthaste node/package/chart --reset-values --set rollout.paused=true")
     assert kubernetes.get("pvc posthaste-backups")["spec"]["resources"]["requests"]["storage"] == "50Gi"
 
