@@ -150,8 +150,8 @@ test("a malformed or oversized link gets a clear error, and its text stays text"
 });
 
 test("a panic is shown as the run's verdict, and the next run is not affected", async (t) => {
-  const page = await open(t, linkTo(build.scenarios.default.replace("election_timeout_ms = 400", "election_timeout_ms = 0")));
-  assert.match(await text(page, "why"), /panicked at engine\/src/);
+  const page = await open(t, linkTo("seed = 1\nnodes = 3\nfaults_ms = 1000\nhealing_ms = 3000\nworkload.request_timeout_ms = 0"));
+  assert.match(await text(page, "why"), /panicked at sim\/src/);
   await press(page, "Start a new cluster");
   assert.match(await text(page, "title"), /^every rule held/);
 });
