@@ -135,6 +135,12 @@ step_scripts() {
 
 step_allocators() { .ci/checks/allocators; }
 
+# Whoever tests a state machine compiles neither a command line nor a model checker.
+step_dependencies() {
+    cargo tree --locked -p posthaste --no-default-features --features simulator -e normal --prefix none >"$scratch/crates"
+    grep -q '^sim ' "$scratch/crates" && ! grep -E '^(clap|indicatif|stateright) ' "$scratch/crates"
+}
+
 step_real-build() {
     cargo test --locked "${real_build[@]}" --no-run
     install -D --target-directory "$programs" "$target"/debug/{node,posthaste,posthasted}

@@ -12,6 +12,7 @@
 //! # Map
 //!
 //! Each folder imports only those above it. Most public modules are in one of them, and are exported from the root.
+//! `check`, `cli` and `mutants` need the feature `cli`.
 //!
 //! | folder | what | public modules |
 //! |---|---|---|
@@ -21,17 +22,17 @@
 //! | `checkers` | the rules, and the verdict | [`oracle`], [`outcome`], [`coverage`], [`clocks`] |
 //! | `sweep` | runs many seeds | [`sweep`] |
 //! | `worlds` | run a scenario, and inject its faults | [`lockstep`], `madsim`, `processes`, [`damage_budget`] |
-//! | `search` | finds and shrinks failures | [`shrink`], [`determinism`], [`watchdog`], [`mutants`] |
+//! | `search` | finds and shrinks failures | [`shrink`], [`determinism`], [`watchdog`], `mutants` |
 //! | `report`, `harness` | explain a run; test typed state machines | [`report`] |
-//! | `check`, `bench`, `cli`, `playground` | the model checker, measurements, the command line, and runs for the browser | [`check`], [`bench`](mod@bench), [`cli`] |
+//! | `check`, `bench`, `cli`, `playground` | the model checker, measurements, the command line, and runs for the browser | `check`, [`bench`](mod@bench), `cli` |
 
-#![cfg_attr(target_family = "wasm", allow(unused, reason = "much is only for the command line"))]
+#![cfg_attr(not(feature = "cli"), allow(unused, reason = "much is only for the command line"))]
 
 pub mod bench;
-#[cfg(not(target_family = "wasm"))]
+#[cfg(feature = "cli")]
 pub mod check;
 mod checkers;
-#[cfg(not(target_family = "wasm"))]
+#[cfg(feature = "cli")]
 pub mod cli;
 #[cfg(test)]
 mod fixtures;
@@ -52,7 +53,9 @@ mod worlds;
 
 pub use checkers::{clocks, coverage, oracle, outcome};
 pub use hardware::{damage, disk};
-pub use search::{determinism, mutants, shrink, watchdog};
+#[cfg(feature = "cli")]
+pub use search::mutants;
+pub use search::{determinism, shrink, watchdog};
 pub use support::{line_parser, streams};
 pub use workloads::{admin, workload};
 #[cfg(feature = "sim")]

@@ -1,11 +1,11 @@
 //! The workloads by name.
 
-use clap::ValueEnum;
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
 /// What the clients of a run do. Those from `Contract` to `Liveness` are *applications*, which the delivery contract judges.
-#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum WorkloadKind {
@@ -66,6 +66,6 @@ impl WorkloadKind {
 
 impl fmt::Display for WorkloadKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.to_possible_value().expect("no variant is skipped").get_name())
+        self.serialize(f)
     }
 }

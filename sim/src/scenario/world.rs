@@ -1,9 +1,8 @@
 //! The environments in which a scenario can run.
 
-use clap::ValueEnum;
-
 /// Where scenarios run.
-#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 pub enum World {
     /// Engines in one event loop: fast, for sweeps.
     Lockstep,

@@ -2,6 +2,7 @@
 
 pub mod determinism;
 pub(crate) mod explore;
+#[cfg(feature = "cli")]
 pub mod mutants;
 pub mod shrink;
 pub mod watchdog;

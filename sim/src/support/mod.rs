@@ -4,7 +4,7 @@ pub(crate) mod bounds;
 pub(crate) mod difference;
 pub(crate) mod fixed_hash;
 pub mod line_parser;
-#[cfg(not(target_family = "wasm"))]
+#[cfg(feature = "cli")]
 pub(crate) mod progress;
 #[doc(hidden)]
 pub mod releases;
