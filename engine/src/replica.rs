@@ -720,6 +720,12 @@ impl<S: StateMachine> Replica<S> {
         self.engine.machine_health()
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_migrating(&self) -> Option<bool> {
+        self.engine.is_migrating()
+    }
+
     /// The term of an entry, if it is in the log.
     #[must_use]
     pub fn term_at(&self, index: LogIndex) -> Option<Term> {

@@ -7,6 +7,7 @@ pub mod format;
 mod operations;
 pub(crate) mod raft;
 pub mod step;
+pub(crate) mod story;
 
 use crate::scenario::Scenario;
 use crate::support::line_parser::Seconds;

@@ -107,6 +107,9 @@ impl<S: StateMachine> Engine<S> {
                 crate::probes::Probe("a leader refuses a command until its log time is set").hit();
                 return Err(Rejection::NotLeader { leader: None });
             }
+            Request::Propose(_) if self.is_migration_pending() => {
+                return Err(Rejection::NotLeader { leader: None });
+            }
             Request::Propose(_) | Request::Change(_) => self.check_may_append()?,
             Request::Query(_) | Request::Transfer { .. } => self.check_is_leader()?,
             // A machine on another thread cannot tell at once whether a watch has to wait.

@@ -44,6 +44,8 @@ pub(super) struct AgreementState {
     machine_versions: BTreeMap<NodeId, u8>,
     /// On a leader: the index of the last control entry (such as a settings or user change) that it appended.
     appended: Option<LogIndex>,
+    /// On a leader: the last entry with which it raised the version of a machine that migrates.
+    migration: LogIndex,
     /// The request that waits for the `appended` entry to be applied.
     waiting: Option<Token>,
     /// Since when this leader could have raised a level at which it serves nobody.
@@ -60,6 +62,7 @@ impl AgreementState {
             levels: BTreeMap::new(),
             machine_versions: BTreeMap::new(),
             appended: None,
+            migration: LogIndex::ZERO,
             waiting: None,
             raise_wanted_at: None,
             revisions: Revisions::default(),
@@ -165,7 +168,9 @@ impl<S: StateMachine> Engine<S> {
     #[cold]
     fn raise_machine_version(&mut self, now: Now) {
         let agreed = self.agreeing.agreed;
-        if agreed.level < LEVEL_MACHINE_VERSIONS || !self.may_append_control_entry() {
+        // A build that cannot read the log must not bar the way back to one that can.
+        let has_failed = self.machine.detached().is_some_and(|it| it.failure().is_some());
+        if agreed.level < LEVEL_MACHINE_VERSIONS || has_failed || !self.may_append_control_entry() {
             return;
         }
         let members = self.raft.membership().members().iter().map(|member| member.node);
@@ -178,7 +183,15 @@ impl<S: StateMachine> Engine<S> {
         if machine_version > agreed.machine_version {
             let next = Agreement { machine_version, ..agreed };
             self.append_control_entry(now, None, |payload| next.write(payload));
+            if self.machine.is_migratable() {
+                self.agreeing.migration = self.raft.last_index();
+            }
         }
+    }
+
+    /// Whether a command would be checked by one version of the machine, and applied by the next.
+    pub(super) fn is_migration_pending(&self) -> bool {
+        self.agreeing.migration > self.applied_index
     }
 
     #[cold]
@@ -317,6 +330,7 @@ impl<S: StateMachine> Engine<S> {
         effects: &mut Effects<S>,
     ) {
         (self.agreeing.appended, self.agreeing.raise_wanted_at) = (None, None);
+        self.agreeing.migration = LogIndex::ZERO;
         respond_all(self.agreeing.waiting.take(), &Response::Unknown { leader }, effects);
     }
 }

@@ -289,6 +289,11 @@ impl<S: StateMachine> Engine<S> {
             Some(Control::Agreement) => {
                 let agreed = Agreement::read(kind, payload)?.expect("the tag is its own");
                 self.check_agreement_supported(&agreed)?;
+                if agreed.machine_version > self.agreement().machine_version
+                    && self.machine.is_migratable()
+                {
+                    self.snapshots.migrated_at = index;
+                }
                 self.apply_level_and_settings(index, agreed);
             }
             // Only checks that the change decodes: `apply_to_timeline` has already applied it.

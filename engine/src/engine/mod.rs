@@ -40,6 +40,7 @@ mod links;
 mod log_repair;
 mod lookahead;
 mod memory;
+mod migration;
 mod outages;
 mod pace;
 mod propose;

@@ -40,6 +40,7 @@ impl<S: StateMachine> Engine<S> {
         if !is_possible || self.applied_index <= self.snapshot_index() {
             return;
         }
+        self.compact_earlier_version();
         self.update_referenced_entries();
         // Take a snapshot once it would free as many archived bytes as are normally logged between two snapshots. A
         // logged byte can be freed only once, so these extra snapshots are at most as frequent as the regular ones.

@@ -142,6 +142,9 @@ pub trait Detached<R> {
     /// The user lacks a required permission.
     fn authorise_query(&self, user: &User, query: &[u8]) -> Result<(), Denied>;
 
+    /// Whether a later build may lack the code of earlier versions. The engine then compacts the log after each raise.
+    fn is_migratable(&self) -> bool;
+
     /// Whether the worker has room for an entry of this term. [`advance`](StateMachine::advance) follows if it has.
     fn admit_entry(&mut self, term: Term) -> bool;
 
@@ -294,6 +297,10 @@ pub trait Capabilities: StateMachine {
             Some(machine) => machine.authorise_query(user, query),
             None => Self::permits_query(user, query),
         }
+    }
+
+    fn is_migratable(&self) -> bool {
+        self.detached().is_some_and(Detached::is_migratable)
     }
 
     #[inline]

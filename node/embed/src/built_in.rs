@@ -3,11 +3,11 @@
 
 use crate::codec::fingerprint::Fingerprint;
 use crate::codec::shape::Shape;
+use crate::context::CommandContext;
 use crate::disk::StoreError;
 use crate::error::Error;
 use engine::access::User;
 use engine::ids::Term;
-use engine::state_machine::CommandContext;
 
 /// From this version on, all members keep the bytes of a value as its client wrote them.
 pub(crate) const VERSION: u8 = 2;

@@ -1,10 +1,10 @@
 //! The trait of a machine that keeps its state in a store of its own.
 
+use crate::context::CommandContext;
 use crate::machine::Data;
 use crate::storage::Storage;
 use engine::access::User;
 use engine::hlc::Hlc;
-use engine::state_machine::CommandContext;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
@@ -30,6 +30,9 @@ pub trait DiskMachine: Sized + Send + 'static {
     const NAME: &'static str;
     /// See [`Machine::VERSION`](crate::Machine::VERSION).
     const VERSION: u8 = 1;
+    /// The version of an empty store, and the first whose records and commands this build reads. A node that meets an
+    /// earlier one stops.
+    const VERSION_MIN: u8 = 1;
 
     /// What changes the state.
     type Command: Serialize + DeserializeOwned;
@@ -72,6 +75,12 @@ pub trait DiskMachine: Sized + Send + 'static {
 
     /// Called after the last record of a snapshot.
     fn finish_restore(&mut self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// Converts the store from the version before `version`. Called once for each, on every node at the same entry. Until
+    /// then the store and its records must keep the form that the earlier build reads.
+    fn migrate(&mut self, version: u8) -> Result<(), StoreError> {
         Ok(())
     }
 

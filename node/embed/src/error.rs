@@ -71,7 +71,7 @@ impl Error {
             Self::Call(error) => error.kind(),
             Self::Refused(Refusal::Version { .. } | Refusal::Undecodable(_))
             | Self::Map(MapError::NotUpgraded)
-            | Self::Local(LocalError::Undecodable)
+            | Self::Local(LocalError::Undecodable | LocalError::Unconvertible)
             | Self::UndecodableEntry { .. }
             | Self::OtherMachine { .. } => ErrorKind::Unsupported,
             Self::UndecodableReply { .. } => ErrorKind::ReplyLost,
@@ -83,7 +83,9 @@ impl Error {
             | Self::Map(MapError::Limit { .. })
             | Self::ReplyTooLarge => ErrorKind::TooLarge,
             Self::Map(MapError::Compacted { .. } | MapError::FutureRevision { .. })
-            | Self::Local(LocalError::Lagged) => ErrorKind::FailedPrecondition,
+            | Self::Local(LocalError::Lagged | LocalError::Migrated) => {
+                ErrorKind::FailedPrecondition
+            }
             Self::Map(MapError::LeaseEnded { .. }) => ErrorKind::LeaseLost,
             Self::Local(LocalError::Restoring) => ErrorKind::Unavailable,
             Self::Local(LocalError::Stopped) => ErrorKind::Closed,
@@ -142,6 +144,12 @@ pub enum LocalError {
     /// A snapshot replaces the state.
     #[error("a snapshot is replacing this node's state; read it again in a moment")]
     Restoring,
+    /// A [migration](crate::Migration) has replaced the state that a feed followed.
+    #[error("the change feed was closed because the state was migrated; call `follow` again")]
+    Migrated,
+    /// An older type of the machine still runs, and its state cannot be converted for a read.
+    #[error("the migration fails on this node's state; see its log, and roll the node back")]
+    Unconvertible,
     /// The feed's reader has fallen too far behind.
     #[error("the change feed was closed because its reader fell behind; call `follow` again")]
     Lagged,

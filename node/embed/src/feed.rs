@@ -1,10 +1,10 @@
 //! The commands that a node applies, for the program around it.
 
 use crate::codec::{self, TypedReply};
+use crate::context::CommandContext;
 use crate::error::LocalError;
 use crate::host::worker::Follower;
 use crate::replicable::Replicable;
-use engine::state_machine::CommandContext;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -93,7 +93,8 @@ impl Follower for Feeder {
         self.items.is_closed()
     }
 
-    fn on_restore(&mut self) {
-        let _reader_gone = self.items.send(Err(LocalError::Restoring));
+    fn on_replaced(&mut self, why: LocalError) -> bool {
+        let _reader_gone = self.items.send(Err(why));
+        false
     }
 }

@@ -47,6 +47,7 @@ pub mod audit;
 mod backup;
 mod built_in;
 mod codec;
+mod context;
 mod disk;
 mod error;
 mod feed;
@@ -55,6 +56,7 @@ mod host;
 mod list;
 mod machine;
 mod map;
+mod migration;
 mod node;
 mod replicable;
 mod resumable;
@@ -64,10 +66,10 @@ mod simulation;
 mod storage;
 mod watch;
 
+pub use context::CommandContext;
 pub use disk::{DiskMachine, OnDisk, Records, StoreError};
 pub use engine::access::User;
 pub use engine::hlc::Hlc;
-pub use engine::state_machine::CommandContext;
 pub use error::{DecodeError, Error, LocalError, MapError, Refusal};
 pub use feed::{Committed, Feed};
 pub use handle::Handle;
@@ -79,6 +81,7 @@ pub use map::{
     Change, ChangeStream, Condition, Entry, Lease, LeaseId, LeaseInfo, LeaseKind, Lock, MapCommand,
     MapQuery, MapReply, Operation, Page, ReplicatedMap, Transaction, TransactionOutcome, prefix,
 };
+pub use migration::Migration;
 pub use node::{Builder, Node, NodeFailure, StartError, replicate};
 pub use replicable::Replicable;
 pub use server::security::Secret;

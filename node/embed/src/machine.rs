@@ -1,9 +1,10 @@
 //! The trait that users implement.
 
 use crate::built_in::{BuiltIn, Hooks};
+use crate::context::CommandContext;
+use crate::migration::Migration;
 use engine::access::User;
 use engine::hlc::Hlc;
-use engine::state_machine::CommandContext;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
@@ -25,6 +26,11 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// The version of this build, from 1. Raise it with every new command, and every new field of one or of the state; see
     /// [`version_of`](Self::version_of).
     const VERSION: u8 = 1;
+    /// The first version whose state and commands this type reads. A node that meets an earlier one, and has no
+    /// [`MIGRATION`](Self::MIGRATION), stops.
+    const VERSION_MIN: u8 = 1;
+    /// The type that runs until the members agree on [`VERSION_MIN`](Self::VERSION_MIN).
+    const MIGRATION: Option<Migration<Self>> = None;
 
     /// What changes the state.
     type Command: Serialize + DeserializeOwned;

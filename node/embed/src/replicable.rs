@@ -3,13 +3,14 @@
 use crate::built_in::{BuiltIn, Hooks};
 use crate::codec::fingerprint::{Fingerprint, check_lossless};
 use crate::codec::{self, STATE_DEPTH_MAX};
+use crate::context::CommandContext;
 use crate::disk::{DiskMachine, OnDisk, Records, StoreError};
 use crate::machine::{Data, Machine};
+use crate::migration::Conversion;
 use crate::storage::Storage;
 use bytes::Bytes;
 use engine::access::User;
 use engine::hlc::Hlc;
-use engine::state_machine::CommandContext;
 use serde::de::{self, DeserializeOwned};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
@@ -34,6 +35,8 @@ pub trait Replicable: 'static {
     const KEEPS_STATE: bool;
     #[doc(hidden)]
     const HOOKS: Option<Hooks> = None;
+    #[doc(hidden)]
+    const CONVERSION: Option<Conversion> = None;
     #[doc(hidden)]
     fn state(store: &Self::Store) -> &Self::State;
     #[doc(hidden)]
@@ -67,6 +70,10 @@ impl<M: Machine> Replicable for M {
     type Store = InMemory<M>;
     const KEEPS_STATE: bool = false;
     const HOOKS: Option<Hooks> = M::BUILT_IN_HOOKS;
+    const CONVERSION: Option<Conversion> = match M::MIGRATION {
+        Some(migration) => Some(migration.conversion),
+        None => None,
+    };
 
     fn state(store: &InMemory<M>) -> &M {
         &store.state
@@ -84,7 +91,7 @@ impl<M: Machine> Replicable for M {
 /// A [`Machine`] as a store.
 #[derive(Default, Debug)]
 pub struct InMemory<M> {
-    state: M,
+    pub(crate) state: M,
     /// The snapshot that is being restored, so far.
     restored: Vec<u8>,
 }
@@ -98,6 +105,10 @@ pub trait MemoryState {
 }
 
 impl<M: Machine> InMemory<M> {
+    pub(crate) fn new(state: M) -> Self {
+        Self { state, restored: Vec::new() }
+    }
+
     fn save(&self) -> Result<Vec<u8>, String> {
         self.state.built_in().map_or_else(|| codec::encode(&self.state, Vec::new()), BuiltIn::save)
     }
@@ -144,6 +155,7 @@ impl<M: Machine> MemoryState for InMemory<M> {
 impl<M: Machine> DiskMachine for InMemory<M> {
     const NAME: &'static str = M::NAME;
     const VERSION: u8 = M::VERSION;
+    const VERSION_MIN: u8 = M::VERSION_MIN;
     type Command = M::Command;
     type Query = M::Query;
     type Reply = M::Reply;

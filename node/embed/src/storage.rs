@@ -19,6 +19,11 @@ pub(crate) enum Place {
 }
 
 impl Storage {
+    /// For a machine in memory, which never opens it.
+    pub(crate) fn unused() -> Self {
+        Self(Place::Directory(PathBuf::new()))
+    }
+
     /// One file, empty at first. A store that uses nothing else also runs in the simulator.
     ///
     /// # Errors

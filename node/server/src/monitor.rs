@@ -170,6 +170,11 @@ pub fn check_replica(
     if status.is_removed {
         return Err("the node was removed from the cluster; stop it".to_owned());
     }
+    if let Some(index) = replica.state_checks().disputed_at {
+        return Err(format!(
+            "the states of the voters differ after entry {index}, and no majority agrees; run `posthaste doctor`"
+        ));
+    }
     let why = if status.leader.is_none() && (raft.is_healing() || raft.has_uncertain_tail()) {
         "the node knows no leader, and its log is torn or corrupt; run `posthaste doctor`"
             .to_owned()

@@ -6,21 +6,19 @@
 use crate::checkers::outcome::{Outcome, Verdict};
 use crate::report::{self, page::Caption};
 use crate::scenario::{DiskSettings, EngineSettings, EventLoopScheduling, Network};
-use crate::search::shrink::{Target, thin};
+use crate::search::shrink::Target;
+use crate::support::thin::thin;
 use crate::sweep::{self, SEED_VARIABLE};
-use crate::trace::{NodeEventKind, Step, Trace, TraceEventKind};
+use crate::trace::Trace;
+use crate::trace::story::{REPORT_LINES_MAX, Story};
 use crate::worlds::lockstep::state_machine::case::Case;
-use std::fmt::{self, Write};
+use std::fmt;
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
 
 /// The most runs that are spent on shrinking a failure.
 const SHRINK_RUNS_MAX: u32 = 600;
-/// The most lines of a report, and the most characters of each.
-const REPORT_LINES_MAX: usize = 30;
-const LINE_CHARS_MAX: usize = 200;
 /// The most lines of a report that say what is wrong.
-const EXPLANATION_LINES_MAX: usize = 10;
+const EXPLANATION_LINES_MAX: usize = 14;
 
 /// Changes that make a case calmer or smaller, from the boldest on.
 const SIMPLIFIERS: [fn(&mut Case); 10] = [
@@ -54,7 +52,7 @@ const SIMPLIFIERS: [fn(&mut Case); 10] = [
 pub struct Failure {
     /// The seed that repeats it.
     pub seed: u64,
-    /// What is wrong, and the calls and faults that lead there, in at most 30 lines.
+    /// What is wrong, and the calls and faults that lead there, in at most 50 lines.
     pub report: String,
 }
 
@@ -68,65 +66,26 @@ pub(super) type Runner<'r> = &'r dyn Fn(&Case, Trace) -> Outcome;
 
 /// A finished run, with its calls and faults. They are always kept: a machine that is not deterministic may not fail
 /// again.
+#[derive(Clone)]
 struct Attempt {
     case: Case,
     outcome: Outcome,
-    story: Vec<Step>,
+    story: Story,
 }
 
 impl Attempt {
     fn run(case: Case, run: Runner<'_>) -> Self {
-        use NodeEventKind::{Installs, Members, Starts};
-        use TraceEventKind::{Asks, Fault, IsTold, Turn};
-        let story = Arc::new(Mutex::new(Vec::new()));
-        let (kept, has_changes) = (story.clone(), !case.changes.is_empty());
-        let trace = Trace::read_by(Box::new(move |step: Step| {
-            let is_told = match &step.what {
-                // A start has a line of its own.
-                Fault(words) => !words.starts_with("restart"),
-                Turn(Members, _) => has_changes,
-                what => matches!(what, Asks { .. } | IsTold { .. } | Turn(Installs | Starts, _)),
-            };
-            if is_told {
-                kept.lock().expect("pushing does not panic").push(step);
-            }
-        }));
-        let outcome = sweep::outcome_catching_panic(case.scenario.seed, || run(&case, trace));
-        let story = std::mem::take(&mut *story.lock().expect("pushing does not panic"));
+        let story = Story::default();
+        let outcome =
+            sweep::outcome_catching_panic(case.scenario.seed, || run(&case, story.trace()));
         Self { case, outcome, story }
     }
 
-    /// A line for each call with its reply, each fault and restart, and each snapshot that a node was sent.
-    fn story_lines(&self) -> Vec<String> {
-        let mut lines = Vec::new();
-        for (at, step) in self.story.iter().enumerate() {
-            match &step.what {
-                TraceEventKind::Asks { operation, what } => {
-                    let reply = self.story[at..].iter().find_map(|later| match &later.what {
-                        TraceEventKind::IsTold { operation: told, what } if told == operation => {
-                            Some(what.as_str())
-                        }
-                        _ => None,
-                    });
-                    let what = TraceEventKind::Words(format!(
-                        "{what} -> {}",
-                        reply.unwrap_or("no reply yet")
-                    ));
-                    lines.push(Step { what, ..step.clone() }.to_string());
-                }
-                TraceEventKind::IsTold { .. } => {}
-                _ => lines.push(step.to_string()),
-            }
-        }
-        lines
-    }
-
     fn size(&self) -> String {
-        let faults =
-            self.story.iter().filter(|step| matches!(step.what, TraceEventKind::Fault(_))).count();
         format!(
-            "{} call(s) and {faults} fault(s) on {} node(s)",
+            "{} call(s) and {} fault(s) on {} node(s)",
             self.outcome.counts.operations,
+            self.story.fault_count(),
             self.case.scenario.machines()
         )
     }
@@ -172,7 +131,8 @@ pub(super) fn run_and_explain(
         return Ok(attempt.outcome);
     };
     let size = attempt.size();
-    let short = Shrinker { best: attempt, target, run, runs: 0 }.shrink();
+    let short =
+        Shrinker { best: attempt.clone(), shortest: attempt, target, run, runs: 0 }.shrink();
     let last_line = match sweep::named_lineage() {
         Some(_) => write_page(&name, &short.case, run),
         None => format!(
@@ -192,17 +152,9 @@ fn write_report(seed: &str, short: &Attempt, first_size: &str, last_line: &str) 
     let mut lines: Vec<String> =
         headline.lines().take(EXPLANATION_LINES_MAX).map(str::to_owned).collect();
     lines.push(format!("shrunk from {first_size} to {}:", short.size()));
-    let mut story = short.story_lines();
-    let room = REPORT_LINES_MAX - lines.len() - 1;
-    if story.len() > room {
-        let left_out = story.len() - room + 1;
-        story.splice(..left_out, [format!("   ... {left_out} earlier lines")]);
-    }
-    lines.extend(story.iter().map(|line| line.chars().take(LINE_CHARS_MAX).collect()));
-    lines.iter().fold(String::new(), |mut text, line| {
-        writeln!(text, "{line}").expect("writing to a string cannot fail");
-        text
-    }) + last_line
+    lines.extend(short.story.lines(REPORT_LINES_MAX - lines.len() - 1));
+    lines.push(last_line.to_owned());
+    lines.join("\n")
 }
 
 /// Writes the page of a case to the temporary directory, and returns a line that says where.
@@ -220,7 +172,10 @@ fn write_page(seed: &str, case: &Case, run: Runner<'_>) -> String {
 }
 
 struct Shrinker<'r> {
+    /// The smallest case that fails.
     best: Attempt,
+    /// The failure with the shortest story. A smaller case may fail later.
+    shortest: Attempt,
     target: Target,
     run: Runner<'r>,
     runs: u32,
@@ -250,7 +205,7 @@ impl Shrinker<'_> {
                 self.try_change(|it| it.rounds = left.to_vec())
             });
             if self.best.case == before {
-                return self.best;
+                return self.shortest;
             }
         }
     }
@@ -267,6 +222,10 @@ impl Shrinker<'_> {
         let attempt = Attempt::run(case, self.run);
         let is_hit = self.target.is_hit(&attempt.outcome.verdict);
         if is_hit {
+            let length = |it: &Attempt| it.story.lines(usize::MAX).len();
+            if length(&attempt) <= length(&self.shortest) {
+                self.shortest = attempt.clone();
+            }
             self.best = attempt;
         }
         is_hit

@@ -16,11 +16,10 @@ mod lines;
 mod steps;
 mod tasks;
 mod text;
-mod thin;
 mod topic_tasks;
 
+pub use crate::support::thin::thin;
 pub use text::script;
-pub use thin::thin;
 
 use crate::checkers::outcome::{Outcome, Verdict};
 use crate::scenario::tape::Tape;

@@ -10,6 +10,7 @@ pub(crate) mod progress;
 pub mod releases;
 pub mod streams;
 pub(crate) mod terminal;
+pub(crate) mod thin;
 pub(crate) mod wire;
 
 #[cfg(feature = "sim")]

@@ -1,9 +1,9 @@
 //! Rules for replaying logs of feature level 9 and below, whose nodes admitted commands that they could not apply.
 
 use super::{COMMITTED_DEPTH_MAX, encode_refusal, nesting};
+use crate::context::CommandContext;
 use crate::error::Refusal;
 use engine::agreement::LEVEL_DROPPED_MESSAGES as LEVEL_10;
-use engine::state_machine::CommandContext;
 
 /// The depth with which the oldest member decodes a committed command.
 pub(crate) fn committed_depth_max(level: u16) -> usize {

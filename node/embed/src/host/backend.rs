@@ -3,12 +3,12 @@
 use crate::built_in::{BuiltIn, EntryContext};
 use crate::codec::fingerprint::{Fingerprint, check_lossless};
 use crate::codec::{self, REPLY_BYTES_MAX, STATE_DEPTH_MAX};
+use crate::context::CommandContext;
 use crate::disk::{DiskMachine, Records, StoreError};
 use crate::error::Refusal;
 use crate::replicable::{MemoryState, Replicable};
 use engine::hlc::Hlc;
 use engine::ids::LogIndex;
-use engine::state_machine::CommandContext;
 use std::any::{Any, type_name};
 
 /// A snapshot could not be restored. Unlike other errors of a store, this does not stop the node.
@@ -37,6 +37,12 @@ pub(crate) trait Backend: Send {
         command: &[u8],
         reply_bytes_max: usize,
     ) -> Result<Vec<u8>, StoreError>;
+    /// Goes on to the next version. Returns whether that has replaced the state.
+    fn migrate(&mut self, index: LogIndex, version: u8) -> Result<bool, StoreError>;
+    /// While an older type runs: a copy of the state as the newest.
+    fn converted_copy(&self) -> Result<Option<Box<dyn Backend>>, StoreError> {
+        Ok(None)
+    }
     fn query(&self, query: &[u8]) -> Result<Vec<u8>, StoreError>;
     fn is_watch_ready(&self, watch: &[u8]) -> Result<bool, StoreError>;
     fn next_deadline(&self) -> Result<Option<Hlc>, StoreError>;
@@ -46,13 +52,15 @@ pub(crate) trait Backend: Send {
     fn snapshot(&self, verify: bool) -> Result<Records<Vec<u8>>, StoreError>;
     /// The fingerprint of each record, or of a whole state in memory.
     fn fingerprints(&self) -> Result<Records<Fingerprint>, StoreError>;
-    fn clear(&mut self) -> Result<(), StoreError>;
+    /// Leaves the empty state of `version`.
+    fn clear(&mut self, version: u8) -> Result<(), StoreError>;
     fn restore(&mut self, record: &[u8]) -> Result<(), StoreError>;
     fn finish_restore(&mut self) -> Result<(), StoreError>;
     fn in_memory(&self) -> Option<&dyn MemoryState>;
     fn built_in(&mut self) -> Option<&mut dyn BuiltIn>;
     /// The [`DiskMachine`].
     fn store(&self) -> &dyn Any;
+    fn store_mut(&mut self) -> &mut dyn Any;
 }
 
 pub(crate) struct Encoded<M: Replicable>(pub(crate) M::Store);
@@ -86,6 +94,10 @@ impl<M: Replicable> Backend for Encoded<M> {
         let command = codec::decode_committed(command)
             .map_err(|why| unknown(why, "give new commands a version in `version_of`"))?;
         Ok(codec::encode_checked_reply(&self.0.apply(at, command)?, reply_bytes_max))
+    }
+
+    fn migrate(&mut self, _: LogIndex, version: u8) -> Result<bool, StoreError> {
+        self.0.migrate(version).map(|()| false)
     }
 
     fn query(&self, query: &[u8]) -> Result<Vec<u8>, StoreError> {
@@ -147,7 +159,7 @@ impl<M: Replicable> Backend for Encoded<M> {
         })
     }
 
-    fn clear(&mut self) -> Result<(), StoreError> {
+    fn clear(&mut self, _: u8) -> Result<(), StoreError> {
         self.0.clear()
     }
 
@@ -172,5 +184,9 @@ impl<M: Replicable> Backend for Encoded<M> {
 
     fn store(&self) -> &dyn Any {
         &self.0
+    }
+
+    fn store_mut(&mut self) -> &mut dyn Any {
+        &mut self.0
     }
 }

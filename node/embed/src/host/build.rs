@@ -2,16 +2,19 @@
 //! however many machines a program has.
 
 use super::backend::{Backend, Encoded};
+use super::migrating::Migrating;
 use super::panic::catch;
 use crate::built_in::Hooks;
 use crate::codec::legacy::committed_depth_max;
 use crate::codec::{self, COMMITTED_DEPTH_MAX};
 use crate::disk::{DiskMachine, StoreError};
 use crate::error::Refusal;
+use crate::migration::Conversion;
 use crate::replicable::Replicable;
 use crate::storage::Storage;
 use engine::access::User;
 use engine::state_machine::MachineName;
+use std::iter::successors;
 
 /// Whether a user who is no administrator may make an encoded request.
 pub(super) type Permits = fn(&User, &[u8]) -> bool;
@@ -21,10 +24,13 @@ pub(super) type Permits = fn(&User, &[u8]) -> bool;
 pub(crate) struct Build {
     pub(crate) name: &'static str,
     pub(crate) version: u8,
+    pub(super) version_min: u8,
+    pub(super) conversion: Option<Conversion>,
     pub(crate) keeps_state: bool,
-    pub(crate) open: fn(Storage) -> Result<Box<dyn Backend>, StoreError>,
+    /// Opens this type alone, without the older ones.
+    pub(super) open_type: fn(Storage) -> Result<Box<dyn Backend>, StoreError>,
     /// Checks a command against the agreed version and feature level, and returns whether it grows the state.
-    pub(super) validate: fn(&[u8], u8, u16) -> Result<bool, Refusal>,
+    validate: fn(&[u8], u8, u16) -> Result<bool, Refusal>,
     pub(crate) hooks: Option<Hooks>,
     pub(super) permits: Permits,
     pub(super) permits_query: Permits,
@@ -32,6 +38,10 @@ pub(crate) struct Build {
 
 impl Build {
     pub(crate) fn of<M: Replicable>() -> Self {
+        const {
+            let (version, version_min) = (M::Store::VERSION, M::Store::VERSION_MIN);
+            assert!(1 <= version_min && version_min <= version, "VERSION_MIN is from 1 to VERSION");
+        }
         let validate = |command: &[u8], agreed, level| {
             if command.is_empty() {
                 return Ok(false);
@@ -52,8 +62,10 @@ impl Build {
         Self {
             name: M::Store::NAME,
             version: M::Store::VERSION,
+            version_min: M::Store::VERSION_MIN,
+            conversion: M::CONVERSION,
             keeps_state: M::KEEPS_STATE,
-            open: |storage| Ok(Box::new(Encoded::<M>(M::Store::open(storage)?))),
+            open_type: |storage| Ok(Box::new(Encoded::<M>(M::Store::open(storage)?))),
             validate,
             hooks: M::HOOKS,
             // What does not decode is refused later, with the reason.
@@ -64,6 +76,37 @@ impl Build {
                 codec::decode_query(query).map_or(true, |it| M::Store::permits_query(user, &it))
             },
         }
+    }
+
+    /// Opens the store. One in memory has the empty state of the [oldest version](Self::oldest_version).
+    pub(crate) fn open(self, storage: Storage) -> Result<Box<dyn Backend>, StoreError> {
+        match self.conversion {
+            Some(_) => Ok(Box::new(Migrating::new(self, self.oldest_version())?)),
+            None => (self.open_type)(storage),
+        }
+    }
+
+    /// The types that run from `version` on, the newest first.
+    pub(super) fn types_since(self, version: u8) -> impl Iterator<Item = Self> {
+        successors(Some(self), move |it| {
+            it.conversion.filter(|_| version < it.version_min).map(|it| (it.older)())
+        })
+    }
+
+    /// The type that runs at `version`, or else the oldest.
+    pub(super) fn at(self, version: u8) -> Self {
+        self.types_since(version).last().unwrap_or(self)
+    }
+
+    /// The first version that this build has the code for.
+    pub(crate) fn oldest_version(self) -> u8 {
+        self.at(1).version_min
+    }
+
+    /// Checks a command, and returns whether it grows the state. A migration may be committed before the command, so
+    /// every type from the agreed version on has to decode it.
+    pub(super) fn check(self, command: &[u8], agreed: u8, level: u16) -> Result<bool, Refusal> {
+        self.types_since(agreed).try_fold(false, |_, it| (it.validate)(command, agreed, level))
     }
 
     pub(crate) fn machine_name(&self) -> MachineName {

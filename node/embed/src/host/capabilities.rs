@@ -1,7 +1,7 @@
 //! The engine's unstable traits for a machine that has a worker, and perhaps a store.
 
 use super::Hosted;
-use super::build::Permits;
+use super::build::{Build, Permits};
 use super::capture::Captured;
 use super::panic::catch;
 use super::reply::DeferredReply;
@@ -13,8 +13,17 @@ use engine::state_machine::unstable::{Checkpointing, Detached};
 use engine::time::Micros;
 
 impl Hosted {
-    fn check_right(&self, user: &User, request: &[u8], permits: Permits) -> Result<(), Denied> {
-        if user.rights.administer || catch(|| permits(user, request)) == Ok(true) {
+    /// Any type from the agreed version on may be the one that runs the request, so each has to permit it.
+    fn check_right(
+        &self,
+        user: &User,
+        request: &[u8],
+        permits: fn(Build) -> Permits,
+    ) -> Result<(), Denied> {
+        let mut types = self.build.types_since(self.context.version);
+        if user.rights.administer
+            || types.all(|it| catch(|| permits(it)(user, request)) == Ok(true))
+        {
             return Ok(());
         }
         let missing = catch(|| (self.build.hooks?.missing_permission)(user, request));
@@ -38,11 +47,15 @@ impl Detached<DeferredReply> for Hosted {
     }
 
     fn authorise_command(&self, user: &User, command: &[u8]) -> Result<(), Denied> {
-        self.check_right(user, command, self.build.permits)
+        self.check_right(user, command, |it| it.permits)
     }
 
     fn authorise_query(&self, user: &User, query: &[u8]) -> Result<(), Denied> {
-        self.check_right(user, query, self.build.permits_query)
+        self.check_right(user, query, |it| it.permits_query)
+    }
+
+    fn is_migratable(&self) -> bool {
+        self.build.hooks.is_none()
     }
 
     fn unwatch(&mut self, key: u64) {
@@ -115,7 +128,11 @@ impl Detached<DeferredReply> for Hosted {
 }
 
 impl Checkpointing for Hosted {
-    fn checkpoint(&mut self, mark: Vec<u8>) {
+    fn checkpoint(&mut self, mut mark: Vec<u8>) {
+        // The mark would name another version than the store has.
+        if self.is_state_ahead() {
+            mark.clear();
+        }
         self.push_write(Job::Checkpoint(mark), 0);
         self.flush();
     }
@@ -125,7 +142,7 @@ impl Checkpointing for Hosted {
     }
 
     fn discard_checkpoint(&mut self) {
-        self.push_write(Job::Clear, 0);
+        self.push_write(Job::Clear(self.state_version), 0);
         self.flush();
     }
 }

@@ -5,13 +5,13 @@ use super::capture::{Capture, Captured};
 use super::{Bounds, Build};
 use crate::built_in::EntryContext;
 use crate::codec;
+use crate::context::CommandContext;
 use crate::disk::StoreError;
 use crate::machine::Machine;
 use crate::replicable::{InMemory, Replicable};
 use engine::agreement::LEVEL_MAX;
 use engine::hlc::Hlc;
 use engine::ids::LogIndex;
-use engine::state_machine::CommandContext;
 
 /// Applies the commands that are admitted, a millisecond apart, and tries the others as queries. Returns what `look`
 /// finds in a state that is restored from a snapshot. Any error would have stopped a node, or its snapshots.
@@ -23,9 +23,10 @@ pub fn apply_and_restore<M: Machine, T>(
     let context = EntryContext { version: M::VERSION, ..EntryContext::default() };
     for (number, request) in (1..).zip(requests).filter(|it| !it.1.is_empty()) {
         let (index, log_time) = (LogIndex(number), Hlc::from_millis(number));
-        let at = CommandContext { term: context.term, index, log_time, offset: 0 };
+        let at =
+            CommandContext { term: context.term, index, log_time, offset: 0, version: M::VERSION };
         node.advance(index, log_time, context)?;
-        match (Build::of::<M>().validate)(request, M::VERSION, LEVEL_MAX) {
+        match Build::of::<M>().check(request, M::VERSION, LEVEL_MAX) {
             Ok(_) => node.apply(at, request, codec::REPLY_BYTES_MAX)?,
             Err(_) => node.query(request)?,
         };

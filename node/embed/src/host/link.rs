@@ -174,6 +174,12 @@ impl Link {
         self.notify_worker();
     }
 
+    /// Adds a follower before the worker's first step.
+    #[cfg(feature = "sim")]
+    pub(crate) fn add_follower(&self, follower: Box<dyn super::worker::Follower>) {
+        self.worker.lock().expect(NO_POISON).as_mut().expect("it is new").followers.push(follower);
+    }
+
     /// Closes the machine's store.
     pub(crate) fn drop_worker(&self) {
         drop(self.worker.lock().expect(NO_POISON).take());

@@ -10,6 +10,7 @@ mod capabilities;
 mod capture;
 pub(crate) mod fuzzing;
 pub(crate) mod link;
+mod migrating;
 mod panic;
 pub(crate) mod reply;
 mod size;
@@ -22,6 +23,7 @@ pub(crate) use build::Build;
 
 use crate::built_in::EntryContext;
 use crate::codec;
+use crate::context::CommandContext;
 use crate::disk::StoreError;
 use crate::error::Refusal;
 use backend::Backend;
@@ -30,9 +32,7 @@ use engine::agreement::{Agreement, LEVEL_MIN};
 use engine::hlc::Hlc;
 use engine::ids::LogIndex;
 use engine::state_machine::unstable::{Checkpointing, Detached};
-use engine::state_machine::{
-    CommandContext, RestoreError, RestoreProgress, StateMachine, WatchOutcome,
-};
+use engine::state_machine::{self, RestoreError, RestoreProgress, StateMachine, WatchOutcome};
 use engine::time::Micros;
 use link::{Batch, Exchange, Link};
 use reply::DeferredReply;
@@ -84,6 +84,10 @@ pub(crate) struct Hosted {
     context: EntryContext,
     /// Whether the machine has yet to learn of a new version, with the next entry.
     has_new_version: bool,
+    /// The version of the state after all jobs so far.
+    state_version: u8,
+    /// The last entry that has begun since the state was opened or restored.
+    last_entry: Option<LogIndex>,
     /// As of this turn.
     state_bytes: Option<u64>,
     enforces_quota: bool,
@@ -112,6 +116,8 @@ impl Hosted {
             bounds,
             context: EntryContext::default(),
             has_new_version: false,
+            state_version: build.oldest_version(),
+            last_entry: None,
             state_bytes: None,
             enforces_quota: false,
             level: LEVEL_MIN,
@@ -134,6 +140,22 @@ impl Hosted {
         let batch = self.batch.get_mut();
         batch.jobs.push_back(job);
         batch.bytes += JOB_BYTES + bytes;
+    }
+
+    /// Whether the agreed version is one that this build has no code for. A new cluster passes through those without a
+    /// command.
+    fn is_state_ahead(&self) -> bool {
+        self.state_version > self.context.version
+    }
+
+    /// Stops the node, because `what` needs the code of `version`.
+    fn refuse_older(&self, what: &str, version: u8) {
+        let why = format!(
+            "{what} is of version {version}, and this build begins at version {}; run the last build that has the \
+             migration, until the metric posthaste_is_migrating is 0 on all nodes",
+            self.state_version.max(self.build.oldest_version())
+        );
+        self.link.exchange().failure.get_or_insert(why);
     }
 
     fn flush(&mut self) {
@@ -214,7 +236,16 @@ impl StateMachine for Hosted {
         self.build.keeps_state.then_some(self)
     }
 
-    fn agree(&mut self, _: LogIndex, agreement: &Agreement) {
+    fn agree(&mut self, index: LogIndex, agreement: &Agreement) {
+        let (from, to) = (self.state_version, agreement.machine_version);
+        // Otherwise the agreement is that of a snapshot or a checkpoint, whose state is already migrated.
+        if self.last_entry == Some(index) {
+            (from..to).for_each(|version| self.push_write(Job::Migrate(index, version + 1), 0));
+        } else if to < from && index > LogIndex::ZERO && self.restore_stage == RestoreStage::Version
+        {
+            self.refuse_older("the store", to);
+        }
+        self.state_version = from.max(to);
         self.has_new_version |= self.context.version != agreement.machine_version;
         (self.context.version, self.context.state_bytes_max, self.level) =
             (agreement.machine_version, agreement.state.bytes_max, agreement.level);
@@ -223,8 +254,10 @@ impl StateMachine for Hosted {
 
     fn validate(&self, command: &[u8]) -> Result<(), Self::Reply> {
         let EntryContext { version, state_bytes_max: bytes_max, .. } = self.context;
-        let refusal = match ((self.build.validate)(command, version, self.level), self.state_bytes)
-        {
+        let refusal = match (self.build.check(command, version, self.level), self.state_bytes) {
+            _ if self.is_state_ahead() && !command.is_empty() => {
+                Refusal::Version { needed: self.state_version, agreed: version }
+            }
             (Err(refusal), _) => refusal,
             (Ok(true), Some(bytes)) if bytes >= bytes_max && !self.enforces_quota => {
                 Refusal::StateFull { bytes, bytes_max }
@@ -235,7 +268,7 @@ impl StateMachine for Hosted {
     }
 
     fn grows(&self, command: &[u8]) -> bool {
-        (self.build.validate)(command, self.context.version, self.level) != Ok(false)
+        self.build.check(command, self.context.version, self.level) != Ok(false)
     }
 
     fn permits(_: &User, _: &[u8]) -> Result<(), Denied> {
@@ -248,7 +281,7 @@ impl StateMachine for Hosted {
 
     fn advance(&mut self, index: LogIndex, log_time: Hlc) {
         self.push_write(Job::Advance { index, now: log_time, context: self.context }, 0);
-        self.has_new_version = false;
+        (self.has_new_version, self.last_entry) = (false, Some(index));
     }
 
     fn next_deadline(&self) -> Option<Hlc> {
@@ -259,9 +292,13 @@ impl StateMachine for Hosted {
         exchange.deadline.filter(|_| exchange.backlog_bytes + self.batch.borrow().bytes == 0)
     }
 
-    fn apply(&mut self, context: CommandContext, command: &[u8]) -> Self::Reply {
+    fn apply(&mut self, at: state_machine::CommandContext, command: &[u8]) -> Self::Reply {
         if command.is_empty() {
             return DeferredReply::ready(Vec::new());
+        }
+        let context = CommandContext::new(at, self.context.version);
+        if self.is_state_ahead() {
+            self.refuse_older("a command", context.version);
         }
         let reply = DeferredReply::pending();
         let commands = &mut self.batch.get_mut().commands;
@@ -302,7 +339,7 @@ impl StateMachine for Hosted {
 
     fn begin_snapshot(&mut self) {
         let number = self.link.exchange().capture.reset();
-        self.push_read(Job::Snapshot(number, self.context.version));
+        self.push_read(Job::Snapshot(number, self.state_version));
     }
 
     fn snapshot_piece(&mut self, _: usize, out: &mut Vec<u8>) -> bool {
@@ -315,6 +352,7 @@ impl StateMachine for Hosted {
         self.flush();
         self.link.exchange().capture.reset();
         (self.restore_stage, self.blocked_at) = (RestoreStage::Version, None);
+        self.last_entry = None;
         true
     }
 
@@ -338,8 +376,13 @@ impl StateMachine for Hosted {
             (RestoreStage::Version, Some((&version, _))) if version > self.build.version => {
                 return Err(RestoreError::Version { version });
             }
-            (RestoreStage::Version, Some((_, rest))) => {
-                self.push_write(Job::BeginRestore, 0);
+            (RestoreStage::Version, Some((&version, rest))) => {
+                // No build writes 0, so the snapshot's checksum will fail.
+                self.state_version = version.max(1);
+                if self.state_version < self.build.oldest_version() {
+                    self.refuse_older("the snapshot", version);
+                }
+                self.push_write(Job::BeginRestore(self.state_version), 0);
                 (*bytes, self.restore_stage) = (rest, RestoreStage::Records);
                 RestoreProgress::Paused
             }

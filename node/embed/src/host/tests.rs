@@ -9,8 +9,12 @@ use engine::ids::Term;
 
 type Map = ReplicatedMap<u64, u64>;
 
-const AT: CommandContext =
-    CommandContext { term: Term(1), index: LogIndex(7), log_time: Hlc(1), offset: 0 };
+const AT: state_machine::CommandContext = state_machine::CommandContext {
+    term: Term(1),
+    index: LogIndex(7),
+    log_time: Hlc(1),
+    offset: 0,
+};
 
 fn hosted() -> Hosted {
     let bounds =

@@ -8,11 +8,11 @@ use super::size::StateSize;
 use super::watches::Watches;
 use crate::built_in::EntryContext;
 use crate::codec;
+use crate::context::CommandContext;
 use crate::disk::StoreError;
 use crate::error::{LocalError, Refusal};
 use engine::hlc::Hlc;
 use engine::ids::LogIndex;
-use engine::state_machine::CommandContext;
 use std::any::Any;
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,8 +25,8 @@ pub(crate) trait Follower: Send {
     /// Returns false to get no more.
     fn on_applied(&mut self, at: CommandContext, command: &[u8], reply: &[u8]) -> bool;
     fn is_closed(&self) -> bool;
-    /// A snapshot replaces the state, so there are no more.
-    fn on_restore(&mut self);
+    /// The state is replaced. Returns false to get no more.
+    fn on_replaced(&mut self, why: LocalError) -> bool;
 }
 
 /// Looks at the store, and may follow it from there on.
@@ -41,6 +41,8 @@ pub(crate) enum Job {
     },
     /// With its place among the commands of its batch.
     Command(CommandContext, Range<usize>, Arc<Slot>),
+    /// To this version, from the one before.
+    Migrate(LogIndex, u8),
     Query(Vec<u8>, Arc<Slot>),
     Watch(u64, Vec<u8>),
     Unwatch(u64),
@@ -49,8 +51,10 @@ pub(crate) enum Job {
     /// Begins the snapshot with this number, whose first byte is the version.
     Snapshot(u64, u8),
     Digest(u64),
-    Clear,
-    BeginRestore,
+    /// Leaves the empty state of this version.
+    Clear(u8),
+    /// Of a snapshot of this version.
+    BeginRestore(u8),
     /// Framed records of a snapshot.
     Restore(Vec<u8>),
     FinishRestore,
@@ -83,7 +87,9 @@ pub(crate) struct Worker {
     large_replies: LargeReplies,
     /// The size of the replies to the queries of this step.
     pub(super) answered_bytes: usize,
-    followers: Vec<Box<dyn Follower>>,
+    pub(super) followers: Vec<Box<dyn Follower>>,
+    /// While an older type runs: the state as the newest, from a local read until the next entry.
+    converted: Option<Box<dyn Backend>>,
 }
 
 impl Worker {
@@ -101,6 +107,7 @@ impl Worker {
             large_replies,
             answered_bytes: 0,
             followers,
+            converted: None,
         }
     }
 
@@ -116,6 +123,9 @@ impl Worker {
     pub(super) fn run(&mut self, job: Job, commands: &[u8]) -> Result<(), StoreError> {
         #[cfg(feature = "sim")]
         let step = job.step();
+        if matches!(job, Job::Advance { .. } | Job::Command(..) | Job::Migrate(..)) {
+            self.converted = None;
+        }
         match job {
             Job::Advance { index, now, context } => {
                 self.index = Some(index);
@@ -135,6 +145,12 @@ impl Worker {
                 self.large_replies.add(&slot, reply.len());
                 slot.fill(reply);
             }
+            Job::Migrate(index, version) => {
+                self.watches.changes += 1;
+                if self.backend.migrate(index, version)? {
+                    self.followers.retain_mut(|it| it.on_replaced(LocalError::Migrated));
+                }
+            }
             Job::Query(query, slot) => {
                 // A query changes nothing, so a panic concerns its caller alone.
                 let reply = catch(|| self.backend.query(&query))
@@ -146,9 +162,7 @@ impl Worker {
             Job::Watch(id, watch) => self.watches.add(&mut *self.backend, id, watch)?,
             Job::Unwatch(id) => self.watches.remove(&mut *self.backend, id),
             Job::Look(look) => {
-                let store =
-                    self.restoring.map_or(Ok(self.backend.store()), |_| Err(LocalError::Restoring));
-                if let Some(follower) = look(store) {
+                if let Some(follower) = look(self.newest_store()) {
                     self.followers.retain(|it| !it.is_closed());
                     self.followers.push(follower);
                 }
@@ -163,11 +177,11 @@ impl Worker {
             Job::Digest(number) => {
                 self.capture = Some((number, Capture::digest(&mut *self.backend)?))
             }
-            Job::Clear => self.clear()?,
-            Job::BeginRestore => {
+            Job::Clear(version) => self.clear(version)?,
+            Job::BeginRestore(version) => {
                 self.restoring = Some(0);
-                self.followers.drain(..).for_each(|mut follower| follower.on_restore());
-                self.clear()?;
+                self.followers.retain_mut(|it| it.on_replaced(LocalError::Restoring));
+                self.clear(version)?;
             }
             Job::Restore(records) => self.restore(&records)?,
             Job::FinishRestore => {
@@ -183,12 +197,28 @@ impl Worker {
         Ok(())
     }
 
-    fn clear(&mut self) -> Result<(), StoreError> {
-        (self.capture, self.size) = Default::default();
+    /// The store as the type that the program knows.
+    fn newest_store(&mut self) -> Result<&dyn Any, LocalError> {
+        if self.restoring.is_some() {
+            return Err(LocalError::Restoring);
+        }
+        if self.converted.is_none() {
+            // The node goes on, since it can still be rolled back.
+            let copy = catch(|| self.backend.converted_copy()).unwrap_or_else(|it| Err(it.into()));
+            self.converted = copy.map_err(|error| {
+                tracing::error!("the migration of the state machine would fail: {error}");
+                LocalError::Unconvertible
+            })?;
+        }
+        Ok(self.converted.as_ref().unwrap_or(&self.backend).store())
+    }
+
+    fn clear(&mut self, version: u8) -> Result<(), StoreError> {
+        (self.capture, self.size, self.converted) = Default::default();
         self.watches.end_all();
         // The mark goes first, so that no crash leaves it beside another state.
         self.backend.checkpoint(&[])?;
-        self.backend.clear()?;
+        self.backend.clear(version)?;
         self.backend.checkpoint(&[])
     }
 

@@ -4,7 +4,7 @@ use crate::built_in::{BuiltIn, EntryContext, VERSION};
 use crate::codec::fingerprint::chain;
 use crate::codec::opaque::Opaque;
 use crate::codec::{self, REPLY_BYTES_MAX, STATE_DEPTH_MAX};
-use engine::state_machine::CommandContext;
+use crate::context::CommandContext;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::ops::Range;

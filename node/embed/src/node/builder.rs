@@ -14,6 +14,9 @@ use crate::host::Build;
 use crate::map::declare_key_type;
 use crate::replicable::Replicable;
 use client::{Client, NodeId};
+use engine::replica::OpenError;
+use engine::state_machine::RestoreError;
+use server::NodeError;
 use server::monitor::Phase;
 use server::security::Secret;
 use server::task::AbortOnDrop;
@@ -199,7 +202,8 @@ async fn start(settings: Settings, build: Build) -> Started {
         node.lifecycle.monitor.phase().wait_for(|it| (it != Phase::Opening).then_some(it)).await;
     if phase == Phase::Stopped {
         let error = node.lifecycle.take_result().await.expect_err("nobody has stopped it");
-        return Err(node.link.exchange().failure.take().map_or(error.into(), StartError::Machine));
+        let failure = node.link.exchange().failure.take().or_else(|| newer_version(&error, build));
+        return Err(failure.map_or(error.into(), StartError::Machine));
     }
     let (address, client) = (endpoint.addresses[0].clone(), endpoint.client(build.machine_name())?);
     if phase != Phase::Bootstrapping
@@ -218,6 +222,19 @@ async fn start(settings: Settings, build: Build) -> Started {
     }
     let declaring = declare_key_type(&client, node.lifecycle.id.clone(), (hooks.key_shape)()).await;
     Ok((node, client, declaring))
+}
+
+/// Names both versions if a snapshot or a checkpoint is from a newer build.
+fn newer_version(error: &NodeError, Build { version: own, .. }: Build) -> Option<String> {
+    let NodeError::Open(OpenError::Restore(RestoreError::Version { version })) = error else {
+        return None;
+    };
+    (*version > own).then(|| {
+        format!(
+            "the members agree on version {version} of the state machine, and this build has version {own}; upgrade \
+             this node"
+        )
+    })
 }
 
 async fn connected(client: &Client) {

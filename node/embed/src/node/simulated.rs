@@ -3,8 +3,13 @@
 use super::error::StartError;
 use super::lifecycle::{Endpoint, Launched, Lifecycle, serve};
 use super::settings::{FirstStart, Settings};
+use crate::codec::{self, opaque::Opaque};
+use crate::context::CommandContext;
 use crate::disk::StoreError;
+use crate::error::LocalError;
 use crate::host::link::Link;
+use crate::host::reply::describe_reply;
+use crate::host::worker::Follower;
 use crate::host::{Bounds, Build, Hosted};
 use crate::simulation::file::SimulatedFile;
 use client::Options;
@@ -31,6 +36,9 @@ pub(super) async fn launch(
         .map_err(|error| StartError::Machine(error.to_string()))?;
     let (link, (lifecycle, monitored), (close, closed)) =
         (machine.link(), Lifecycle::new(identity.node), oneshot::channel());
+    if host.is_traced() {
+        link.add_follower(Box::new(Tracer(host.clone())));
+    }
     tokio::spawn(work(link.clone(), lifecycle.wake.clone(), host.stream("worker"), close));
     tokio::spawn(report_leadership(host.clone(), lifecycle.clone()));
     let stall_timeout = Duration::from_micros(settings.bounds().stall_timeout.0);
@@ -45,7 +53,7 @@ pub(super) async fn launch(
 fn open(host: &Host, mut build: Build, bounds: Bounds) -> Result<Hosted, StoreError> {
     let file = host.store(|| SimulatedFile::new(host.cluster().seed(), host.number()));
     file.lose_power();
-    let mut backend = (build.open)(file.open())?;
+    let mut backend = build.open(file.open())?;
     if backend.built_in().is_some() && !host.is_upgraded() {
         // That of either release.
         build.version = host.cluster().stream("old version").pick(&[1, 2, 2]);
@@ -82,6 +90,27 @@ async fn work(
         wake.notify_one();
     }
     link.drop_worker();
+}
+
+/// Writes the commands to the trace of the run. Their types need not be `Debug`, so they are shown as JSON.
+struct Tracer(Host);
+
+impl Follower for Tracer {
+    fn on_applied(&mut self, at: CommandContext, command: &[u8], reply: &[u8]) -> bool {
+        self.0.note_command((at.index, at.offset), at.term, || {
+            let command = codec::decode_committed::<Opaque>(command).map(|it| format!("{it:?}"));
+            format!("{} -> {}", command.unwrap_or_else(|why| why), describe_reply::<Opaque>(reply))
+        });
+        true
+    }
+
+    fn is_closed(&self) -> bool {
+        false
+    }
+
+    fn on_replaced(&mut self, _: LocalError) -> bool {
+        true
+    }
 }
 
 async fn report_leadership(host: Host, lifecycle: Arc<Lifecycle>) {

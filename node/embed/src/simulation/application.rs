@@ -2,7 +2,9 @@
 
 use super::caller::{ClientCode, Runner};
 use super::file::SimulatedFile;
-use super::ledger::{SharedLedger, Simulated, describe_command, describe_query, guarded};
+use super::ledger::{
+    Ledger, SharedLedger, Simulated, describe_command, describe_query, guarded, side_by_side,
+};
 use super::probe::Probe;
 use super::reference::{AnyReference, Checks, Reference};
 use crate::host::backend::Backend;
@@ -48,6 +50,7 @@ trait Subject {
         ledger: SharedLedger,
     ) -> Box<dyn Backend>;
     fn describe(&self, operation: &Operation) -> String;
+    fn describe_last_state(&self, ledger: &Ledger) -> String;
     fn reply_format(&self) -> ReplyFormat<DeferredReply>;
 }
 
@@ -82,10 +85,22 @@ impl<M: Simulated> Subject for Setup<M> {
         }
     }
 
+    fn describe_last_state(&self, ledger: &Ledger) -> String {
+        let state =
+            ledger.lines.keys().next_back().map(|it| guarded(|| ledger.describe_state::<M>(*it)));
+        state.and_then(Result::ok).map_or(String::new(), |it| side_by_side([("state", &it)]))
+    }
+
     fn reply_format(&self) -> ReplyFormat<DeferredReply> {
         ReplyFormat {
             is_same: DeferredReply::is_same::<M::Reply>,
-            describe: |reply| reply.with_bytes(describe_reply::<M::Reply>),
+            // The reference has no reply to what has failed.
+            describe: |reply| {
+                reply.with_bytes(|it| match it {
+                    [] => "FAILS".to_owned(),
+                    _ => describe_reply::<M::Reply>(it),
+                })
+            },
         }
     }
 }
@@ -162,7 +177,7 @@ impl<'r> Application for Run<'r> {
         };
         let machine = guarded(|| {
             let probe = self.subject.probe(
-                (build.open)(storage)?,
+                build.open(storage)?,
                 node,
                 older.is_some(),
                 host.file.clone(),
@@ -187,7 +202,9 @@ impl<'r> Application for Run<'r> {
 
     fn next_step(&mut self, client: u64, now_us: u64, _: &mut Stream) -> ClientStep {
         self.clients[client as usize].next_step(now_us).unwrap_or_else(|what| {
-            self.ledger.lock().report(Rule::Application, format!("client {client} {what}"));
+            let mut ledger = self.ledger.lock();
+            let state = self.subject.describe_last_state(&ledger);
+            ledger.report(Rule::Application, format!("client {client} {what}{state}"));
             ClientStep::Rest
         })
     }

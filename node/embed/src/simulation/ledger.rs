@@ -2,14 +2,15 @@
 
 use super::file::SimulatedFile;
 use crate::built_in::EntryContext;
-use crate::codec;
+use crate::codec::{self, STATE_DEPTH_MAX, opaque::Opaque};
+use crate::context::CommandContext;
 use crate::disk::{DiskMachine, OnDisk, StoreError};
-use crate::host::backend::{Backend, Encoded};
+use crate::host::Build;
+use crate::host::backend::Backend;
 use crate::machine::Machine;
-use crate::replicable::{InMemory, Replicable};
+use crate::replicable::{Chunk, InMemory, Replicable};
 use engine::hlc::Hlc;
 use engine::ids::LogIndex;
-use engine::state_machine::CommandContext;
 use sim::oracle::Rule;
 use sim::sweep::catch_panic;
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 /// How many characters of two states are shown: before the first that differs, and in all.
 const CONTEXT_CHARS: usize = 50;
-const STATE_CHARS_MAX: usize = 150;
+const STATE_CHARS_MAX: usize = 180;
 
 /// A machine that can be simulated: one whose commands, queries and state or records are `Debug`.
 pub trait Simulated: Replicable<Command: Debug, Query: Debug> {
@@ -41,6 +42,7 @@ impl<D: DiskMachine<Command: Debug, Query: Debug, Record: Debug>> Simulated for 
 }
 
 /// A step's place in the log: its entry, and its command's offset there. Time passes before an entry's commands.
+/// An entry that raises the version has no command, and its migrations are in the order of their versions.
 pub(super) type Place = (LogIndex, Option<u32>);
 
 /// One call that changes a machine.
@@ -49,6 +51,7 @@ pub(super) enum Step {
     Start,
     Advance(LogIndex, Hlc, EntryContext),
     Command(CommandContext, Vec<u8>),
+    Migrate(LogIndex, u8),
 }
 
 impl Step {
@@ -57,6 +60,7 @@ impl Step {
             Self::Start => (LogIndex::ZERO, None),
             Self::Advance(index, ..) => (*index, None),
             Self::Command(at, _) => (at.index, Some(at.offset)),
+            Self::Migrate(index, version) => (*index, Some((*version).into())),
         }
     }
 
@@ -68,6 +72,7 @@ impl Step {
                 backend.advance(*index, *now, *context).map(|()| Vec::new())
             }
             Self::Command(at, command) => backend.apply(*at, command, codec::REPLY_BYTES_MAX),
+            Self::Migrate(index, version) => backend.migrate(*index, *version).map(|_| Vec::new()),
         }
     }
 
@@ -77,6 +82,9 @@ impl Step {
             Self::Advance(index, ..) => format!("`advance` at entry {index}"),
             Self::Command(at, command) => {
                 format!("`{}` at entry {}", describe_command::<M>(command), at.index)
+            }
+            Self::Migrate(index, version) => {
+                format!("the migration to version {version} at entry {index}")
             }
         }
     }
@@ -97,6 +105,8 @@ pub(super) struct Line {
     pub(super) step: Step,
     pub(super) reply: Vec<u8>,
     pub(super) image: Vec<u8>,
+    /// That of the state.
+    pub(super) version: u8,
 }
 
 #[derive(Default)]
@@ -113,15 +123,35 @@ impl Ledger {
         self.finding.get_or_insert((rule, explanation));
     }
 
+    /// The place of the reference's last step before `place`.
+    pub(super) fn before(&self, place: Place) -> Option<Place> {
+        self.lines.range(..place).next_back().map(|(place, _)| *place)
+    }
+
     /// The reference's state after the step at `place`, in words.
     pub(super) fn describe_state<M: Simulated>(&self, place: Place) -> Result<String, StoreError> {
+        let Line { image, version, .. } = &self.lines[&place];
         let mut copy = empty_copy::<M>()?;
-        self.lines.range(..=place).try_for_each(|(_, line)| line.step.run(&mut copy).map(drop))?;
+        self.lines.range(..=place).try_for_each(|(_, line)| line.step.run(&mut *copy).map(drop))?;
         copy.checkpoint(&[])?;
-        let is_same = is_same_state::<M>(&image_of(&copy)?, &self.lines[&place].image)?;
         // A machine that is not deterministic does not get there again.
-        Ok(M::describe(&if is_same { copy } else { copy_of::<M>(&self.lines[&place].image)? }.0))
+        if !is_same_state::<M>(&image_of(&*copy)?, image, *version)? {
+            copy = copy_of::<M>(image, *version)?;
+        }
+        describe_store::<M>(&*copy)
     }
+}
+
+/// The state in words. That of an older type, which need not be `Debug`, is shown as JSON.
+pub(super) fn describe_store<M: Simulated>(backend: &dyn Backend) -> Result<String, StoreError> {
+    if let Some(store) = backend.store().downcast_ref() {
+        return Ok(M::describe(store));
+    }
+    let mut state = Vec::new();
+    for record in backend.snapshot(false)? {
+        state.extend(codec::decode::<Chunk>(&record?, STATE_DEPTH_MAX)?.0);
+    }
+    Ok(format!("{:?}", codec::decode::<Opaque>(&state, STATE_DEPTH_MAX)?))
 }
 
 /// The ledger of a run, which the reference and all nodes share.
@@ -134,8 +164,8 @@ impl SharedLedger {
     }
 }
 
-pub(super) fn empty_copy<M: Replicable>() -> Result<Encoded<M>, StoreError> {
-    M::Store::open(SimulatedFile::default().open()).map(Encoded)
+pub(super) fn empty_copy<M: Replicable>() -> Result<Box<dyn Backend>, StoreError> {
+    Build::of::<M>().open(SimulatedFile::default().open())
 }
 
 /// The records of a store's snapshot. The store must be at a checkpoint.
@@ -147,9 +177,13 @@ pub(super) fn image_of(backend: &dyn Backend) -> Result<Vec<u8>, StoreError> {
     Ok(image)
 }
 
-/// A store of this build, restored from an image.
-pub(super) fn copy_of<M: Replicable>(mut image: &[u8]) -> Result<Encoded<M>, StoreError> {
+/// A store of this build, restored from an image of `version`.
+pub(super) fn copy_of<M: Replicable>(
+    mut image: &[u8],
+    version: u8,
+) -> Result<Box<dyn Backend>, StoreError> {
     let mut copy = empty_copy::<M>()?;
+    copy.clear(version)?;
     while let Some(record) = codec::take_frame(&mut image) {
         copy.restore(record)?;
     }
@@ -159,9 +193,13 @@ pub(super) fn copy_of<M: Replicable>(mut image: &[u8]) -> Result<Encoded<M>, Sto
 }
 
 /// Compares two images as the members compare their states.
-pub(super) fn is_same_state<M: Replicable>(one: &[u8], other: &[u8]) -> Result<bool, StoreError> {
+pub(super) fn is_same_state<M: Replicable>(
+    one: &[u8],
+    other: &[u8],
+    version: u8,
+) -> Result<bool, StoreError> {
     let hashes = |image| {
-        copy_of::<M>(image)?
+        copy_of::<M>(image, version)?
             .fingerprints()?
             .map(|it| Ok(it?.hash))
             .collect::<Result<Vec<_>, StoreError>>()
@@ -174,10 +212,12 @@ pub(super) fn guarded<T>(run: impl FnOnce() -> Result<T, StoreError>) -> Result<
     catch_panic(run)?.map_err(|error| format!("failed: {error}"))
 }
 
-/// Two labelled lines that show where two states first differ.
-pub(super) fn side_by_side(sides: [(&str, &str); 2]) -> String {
-    let same = sides[0].1.chars().zip(sides[1].1.chars()).take_while(|(a, b)| a == b).count();
-    let skipped = same.saturating_sub(CONTEXT_CHARS);
+/// Labelled lines that show where the last two of some states first differ.
+pub(super) fn side_by_side<const N: usize>(sides: [(&str, &str); N]) -> String {
+    let (one, other) = (sides[N.saturating_sub(2)].1, sides[N - 1].1);
+    let same = one.chars().zip(other.chars()).take_while(|(a, b)| a == b).count();
+    let excess = one.chars().count().max(other.chars().count()).saturating_sub(STATE_CHARS_MAX);
+    let skipped = if one == other { 0 } else { same.saturating_sub(CONTEXT_CHARS).min(excess) };
     let dots = |is_cut| if is_cut { "..." } else { "" };
     let lines = sides.map(|(label, text)| {
         let shown: String = text.chars().skip(skipped).take(STATE_CHARS_MAX).collect();

@@ -85,9 +85,20 @@ impl<M: Simulated> Simulation<M> {
         self
     }
 
-    /// Starts the founders with the build `Old` of the same machine, and upgrades most of them during the run.
+    /// Starts the founders with the build `Old` of the same machine, and upgrades most of them during the run. At times
+    /// one is rolled back, while another still runs `Old`.
+    ///
+    /// # Panics
+    /// If the two builds begin at different versions.
     pub fn upgraded_from<Old: Replicable>(mut self) -> Self {
-        self.setup.older = Some(Build::of::<Old>());
+        let older = Build::of::<Old>();
+        let (theirs, own) = (older.oldest_version(), Build::of::<M>().oldest_version());
+        assert!(
+            theirs == own,
+            "the older build begins at version {theirs}, and this one at {own}; a simulated cluster is new, so both need the \
+             code for the same first version"
+        );
+        self.setup.older = Some(older);
         self
     }
 

@@ -5,19 +5,19 @@
 
 use super::file::SimulatedFile;
 use super::ledger::{
-    Ledger, Place, SharedLedger, Simulated, Step, copy_of, guarded, image_of, is_same_state,
-    side_by_side,
+    Ledger, Place, SharedLedger, Simulated, Step, copy_of, describe_store, guarded, image_of,
+    is_same_state, side_by_side,
 };
 use crate::built_in::{BuiltIn, EntryContext};
 use crate::codec::fingerprint::Fingerprint;
 use crate::codec::{self, TypedReply};
+use crate::context::CommandContext;
 use crate::disk::{Records, StoreError};
 use crate::host::backend::Backend;
 use crate::host::reply::{describe_reply, is_same_reply};
 use crate::replicable::MemoryState;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, NodeId, Term};
-use engine::state_machine::CommandContext;
 use sim::oracle::Rule;
 use std::any::Any;
 use std::marker::PhantomData;
@@ -73,10 +73,18 @@ impl<M: Simulated> Probe<M> {
         if let Err(what) = &result
             && !self.file.has_failed_in_sync()
         {
-            self.ledger.lock().report(
-                Rule::Application,
-                format!("on node {}, {} {what}\n{}", self.node, call(), self.history()),
-            );
+            let (call, history) = (call(), self.history());
+            let advice = match self.is_older
+                && self.origin == Origin::Restored
+                && self.last.is_none()
+            {
+                true => {
+                    "\nthe newer build has changed the form of the state; that needs a migration"
+                }
+                false => "",
+            };
+            let what = format!("on node {}, {call} {what}\n{history}{advice}", self.node);
+            self.ledger.lock().report(Rule::Application, what);
         }
         Ok(result?)
     }
@@ -103,15 +111,15 @@ impl<M: Simulated> Probe<M> {
     }
 
     /// The state's image, as the newer build would write it.
-    fn image(&self) -> Result<Vec<u8>, StoreError> {
+    fn image(&self, version: u8) -> Result<Vec<u8>, StoreError> {
         let image = image_of(&*self.backend)?;
-        if self.is_older { image_of(&copy_of::<M>(&image)?) } else { Ok(image) }
+        if self.is_older { image_of(&*copy_of::<M>(&image, version)?) } else { Ok(image) }
     }
 
-    fn describe_state(&self) -> Result<String, StoreError> {
-        match self.backend.store().downcast_ref() {
-            Some(store) => Ok(M::describe(store)),
-            None => Ok(M::describe(&copy_of::<M>(&image_of(&*self.backend)?)?.0)),
+    fn describe_state(&self, version: u8) -> Result<String, StoreError> {
+        match self.is_older {
+            true => describe_store::<M>(&*copy_of::<M>(&image_of(&*self.backend)?, version)?),
+            false => describe_store::<M>(&*self.backend),
         }
     }
 
@@ -124,14 +132,20 @@ impl<M: Simulated> Probe<M> {
         let result = guarded(|| {
             let mut ledger = self.ledger.lock();
             let Some(line) = ledger.lines.get(&place) else { return Ok(()) };
-            let image = self.image()?;
-            if !is_same_state::<M>(&image, &line.image)? {
+            let image = self.image(line.version)?;
+            if !is_same_state::<M>(&image, &line.image, line.version)? {
                 let (step, cause) =
                     (when(line.step.describe::<M>()), self.cause(&ledger, &image, &line.image));
-                let sides = side_by_side([
-                    ("expected", &ledger.describe_state::<M>(place)?),
-                    ("found", &self.describe_state()?),
-                ]);
+                let expected = ("expected", &*ledger.describe_state::<M>(place)?);
+                let found = ("found", &*self.describe_state(line.version)?);
+                let sides = match ledger.before(place).filter(|_| self.last.is_some()) {
+                    Some(before) => side_by_side([
+                        ("before", &ledger.describe_state::<M>(before)?),
+                        expected,
+                        found,
+                    ]),
+                    None => side_by_side([expected, found]),
+                };
                 let what = format!(
                     "{step} the state of node {} differs{sides}\n{}{cause}",
                     self.node,
@@ -149,7 +163,7 @@ impl<M: Simulated> Probe<M> {
         if sorted(found) == sorted(expected) {
             "\nboth have the same bytes in another order, as iterating over a `HashMap` or `HashSet` gives them; use `BTreeMap` and `BTreeSet`"
         } else if self.is_older {
-            "\nthe builds treat it differently; give what is new a version in `version_of`"
+            "\nthe builds treat it differently; give a new command a version in `version_of`, and change what an old one does only from `at.version` on, or with a migration"
         } else if M::KEEPS_STATE && self.last.is_none() && self.origin == Origin::Reopened {
             "\n`checkpoint` must commit the state and the mark atomically, and nothing else may commit"
         } else if M::KEEPS_STATE && self.last.is_none() {
@@ -164,9 +178,7 @@ impl<M: Simulated> Probe<M> {
     /// Compares the state that a process begins with, or has restored, once the next entry shows where it stands.
     fn compare_origin(&mut self, next: LogIndex) -> Result<(), StoreError> {
         self.origin_index = Some(next.previous());
-        let before =
-            self.ledger.lock().lines.range(..(next, None)).next_back().map(|(place, _)| *place);
-        let place = before.expect("the reference has started");
+        let place = self.ledger.lock().before((next, None)).expect("the reference has started");
         self.compare_state(place, |_| format!("before entry {next}, the first that it applies,"))?;
         let mut ledger = self.ledger.lock();
         if self.origin == Origin::Restored
@@ -174,7 +186,8 @@ impl<M: Simulated> Probe<M> {
             && !M::KEEPS_STATE
             && ledger.lossy_snapshot.is_none()
         {
-            let (whole, restored) = (ledger.describe_state::<M>(place)?, self.describe_state()?);
+            let whole = ledger.describe_state::<M>(place)?;
+            let restored = self.describe_state(ledger.lines[&place].version)?;
             let sides = side_by_side([("saved", &whole), ("restored", &restored)]);
             ledger.lossy_snapshot = (sorted(whole.as_bytes()) != sorted(restored.as_bytes()))
                 .then(|| format!("the snapshot of entry {} has lost something{sides}", place.0));
@@ -183,7 +196,7 @@ impl<M: Simulated> Probe<M> {
     }
 
     fn run(&mut self, step: &Step) -> Result<Vec<u8>, StoreError> {
-        let result = guarded(|| step.run(&mut *self.backend));
+        let result = guarded(|| on_clock_of(self.node, || step.run(&mut *self.backend)));
         let reply = self.in_newer_form(self.checked(result, || step.describe::<M>())?);
         self.last = Some(step.place());
         let mut ledger = self.ledger.lock();
@@ -221,6 +234,15 @@ impl<M: Simulated> Probe<M> {
     }
 }
 
+/// Runs the machine's code with a system clock that differs from the reference's, and from other nodes', in every part
+/// of the date. madsim replaces the same function of the C library, so its builds keep the real clock.
+#[cfg_attr(feature = "sim", allow(unused_variables))]
+fn on_clock_of<T>(node: NodeId, run: impl FnOnce() -> T) -> T {
+    #[cfg(not(feature = "sim"))]
+    let _shifted = clockshift::Shift::by_seconds(node.0 * (((400 * 24 + 5) * 60 + 7) * 60 + 11));
+    run()
+}
+
 fn sorted(bytes: &[u8]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     bytes.sort_unstable();
@@ -252,8 +274,13 @@ impl<M: Simulated> Backend for Probe<M> {
     }
 
     fn query(&self, query: &[u8]) -> Result<Vec<u8>, StoreError> {
-        let reply = self.checked(guarded(|| self.backend.query(query)), || "`query`".to_owned())?;
-        Ok(self.in_newer_form(reply))
+        let reply = guarded(|| on_clock_of(self.node, || self.backend.query(query)));
+        Ok(self.in_newer_form(self.checked(reply, || "`query`".to_owned())?))
+    }
+
+    /// Nobody follows a simulated machine.
+    fn migrate(&mut self, index: LogIndex, version: u8) -> Result<bool, StoreError> {
+        self.run(&Step::Migrate(index, version)).map(|_| false)
     }
 
     fn next_deadline(&self) -> Result<Option<Hlc>, StoreError> {
@@ -275,9 +302,9 @@ impl<M: Simulated> Backend for Probe<M> {
         self.checked(guarded(|| self.backend.snapshot(verify)), || "`snapshot`".to_owned())
     }
 
-    fn clear(&mut self) -> Result<(), StoreError> {
+    fn clear(&mut self, version: u8) -> Result<(), StoreError> {
         (self.origin, self.origin_index, self.last) = (Origin::Cleared, None, None);
-        self.call("clear", |backend| backend.clear())
+        self.call("clear", |backend| backend.clear(version))
     }
 
     fn restore(&mut self, record: &[u8]) -> Result<(), StoreError> {
@@ -292,6 +319,10 @@ impl<M: Simulated> Backend for Probe<M> {
 
     fn store(&self) -> &dyn Any {
         self.backend.store()
+    }
+
+    fn store_mut(&mut self) -> &mut dyn Any {
+        self.backend.store_mut()
     }
 
     fn fingerprints(&self) -> Result<Records<Fingerprint>, StoreError> {

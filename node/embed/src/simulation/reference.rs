@@ -1,20 +1,22 @@
 //! The reference copy: it applies the committed log once, and is checked against all that the user has said.
 
 use super::ledger::{
-    Line, SharedLedger, Simulated, Step, describe_query, empty_copy, guarded, image_of,
-    side_by_side,
+    Line, SharedLedger, Simulated, Step, describe_query, describe_store, empty_copy, guarded,
+    image_of, side_by_side,
 };
 use crate::built_in::EntryContext;
 use crate::codec::{self, TypedReply};
+use crate::context::CommandContext;
 use crate::disk::{DiskMachine, StoreError};
 use crate::handle::own_reply;
-use crate::host::backend::{Backend, Encoded};
+use crate::host::Build;
+use crate::host::backend::Backend;
 use crate::host::reply::{DeferredReply, describe_reply, is_same_reply};
 use crate::replicable::Replicable;
 use engine::agreement::Agreement;
 use engine::hlc::Hlc;
 use engine::ids::LogIndex;
-use engine::state_machine::{CommandContext, RestoreError, StateMachine};
+use engine::state_machine::{self, RestoreError, StateMachine};
 use sim::oracle::Rule;
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -49,7 +51,9 @@ fn by_application(what: String) -> Broken {
 }
 
 pub(super) struct Reference<'c, M: Simulated> {
-    backend: Encoded<M>,
+    backend: Box<dyn Backend>,
+    /// That of the state.
+    version: u8,
     checks: &'c Checks<M>,
     model: Option<Box<dyn Model<M>>>,
     ledger: SharedLedger,
@@ -65,6 +69,7 @@ impl<'c, M: Simulated> Reference<'c, M> {
         let model = checks.model.as_ref().map(|make| make());
         let mut reference = Self {
             backend,
+            version: Build::of::<M>().oldest_version(),
             checks,
             model,
             ledger,
@@ -80,17 +85,28 @@ impl<'c, M: Simulated> Reference<'c, M> {
     fn run(&mut self, step: Step) -> Vec<u8> {
         match self.run_checked(&step) {
             Ok((reply, image)) => {
-                self.ledger
-                    .lock()
-                    .lines
-                    .insert(step.place(), Line { step, reply: reply.clone(), image });
+                let line = Line { step, reply: reply.clone(), image, version: self.version };
+                self.ledger.lock().lines.insert(line.step.place(), line);
                 reply
             }
             Err((rule, what)) => {
-                self.ledger.lock().report(rule, format!("{} {what}", step.describe::<M>()));
+                let states = self.describe_change(&step);
+                self.ledger.lock().report(rule, format!("{} {what}{states}", step.describe::<M>()));
                 Vec::new()
             }
         }
+    }
+
+    /// The state before and after a step that has failed. A panic may have left none.
+    fn describe_change(&mut self, step: &Step) -> String {
+        let ledger = self.ledger.lock();
+        let Some(place) = ledger.before(step.place()) else { return String::new() };
+        let before = guarded(|| ledger.describe_state::<M>(place)).unwrap_or_else(|what| what);
+        let after = guarded(|| {
+            self.backend.checkpoint(&[])?;
+            describe_store::<M>(&*self.backend)
+        });
+        side_by_side([("before", &before), ("after", &after.unwrap_or_else(|what| what))])
     }
 
     fn run_checked(&mut self, step: &Step) -> Result<(Vec<u8>, Vec<u8>), Broken> {
@@ -98,37 +114,49 @@ impl<'c, M: Simulated> Reference<'c, M> {
             Step::Start => Vec::new(),
             Step::Advance(_, now, context) => {
                 self.backend.built_in().into_iter().for_each(|it| it.begin_entry(*context));
-                self.advance_checked(*now).map(|()| Vec::new())?
+                self.advance_checked(step, *now).map(|()| Vec::new())?
             }
             Step::Command(at, bytes) => self.apply_checked(*at, bytes)?,
+            Step::Migrate(..) => {
+                guarded(|| step.run(&mut *self.backend)).map_err(by_application)?
+            }
         };
-        let image = guarded(|| self.backend.checkpoint(&[]).and_then(|()| image_of(&self.backend)))
-            .map_err(by_application)?;
+        let image =
+            guarded(|| self.backend.checkpoint(&[]).and_then(|()| image_of(&*self.backend)))
+                .map_err(by_application)?;
+        // The migration may come after any step, so it is tried after each.
+        let converted = guarded(|| self.backend.converted_copy())
+            .map_err(|what| by_application(format!("leaves a state whose migration {what}")))?;
+        let store = converted.as_ref().unwrap_or(&self.backend).store();
+        let state = M::state(store.downcast_ref().expect("it is of the newest type"));
+        let when = if converted.is_some() { " once the state is migrated" } else { "" };
         for invariant in &self.checks.invariants {
-            let checked = sim::sweep::catch_panic(|| invariant(M::state(&self.backend.0)));
-            checked
-                .map_err(|panic| by_application(format!("breaks an invariant, which {panic}")))?;
+            sim::sweep::catch_panic(|| invariant(state)).map_err(|panic| {
+                by_application(format!("breaks an invariant{when}, which {panic}"))
+            })?;
         }
         Ok((reply, image))
     }
 
     fn apply_checked(&mut self, at: CommandContext, bytes: &[u8]) -> Result<Vec<u8>, Broken> {
         let decode = || codec::decode_command::<M::Command>(bytes);
-        let built_in = self
-            .backend
-            .built_in()
-            .map(|it| guarded(|| Ok(it.apply_encoded(at, bytes, usize::MAX)?)));
-        let reply = match built_in.transpose().map_err(by_application)? {
-            Some(reply) if codec::is_refusal(&reply) => return Ok(reply),
-            Some(reply) => guarded(|| Ok(own_reply(&reply)?)),
-            None => guarded(|| self.backend.0.apply(at, decode()?)),
+        let is_built_in = self.backend.built_in().is_some();
+        let reply = match self.backend.store_mut().downcast_mut::<M::Store>() {
+            Some(store) if !is_built_in => guarded(|| store.apply(at, decode()?)),
+            _ => {
+                let reply = guarded(|| self.backend.apply(at, bytes, usize::MAX));
+                match reply.map_err(by_application)? {
+                    reply if codec::is_refusal(&reply) => return Ok(reply),
+                    reply => guarded(|| Ok(own_reply(&reply)?)),
+                }
+            }
         };
         let reply = reply.map_err(by_application)?;
         let expected = self.model.as_mut().map(|model| guarded(|| Ok(model.apply(at, decode()?))));
         check_reply::<M>(&reply, expected)
     }
 
-    fn advance_checked(&mut self, now: Hlc) -> Result<(), Broken> {
+    fn advance_checked(&mut self, step: &Step, now: Hlc) -> Result<(), Broken> {
         self.now = now;
         let deadline = guarded(|| self.backend.next_deadline()).map_err(by_application)?;
         let is_watched = self.checks.checks_deadlines && deadline.is_none_or(|due| due > now);
@@ -138,9 +166,9 @@ impl<'c, M: Simulated> Reference<'c, M> {
             queries.iter().map(|query| backend.query(query)).collect::<Result<Vec<_>, StoreError>>()
         };
         let (before, after) = guarded(|| {
-            let before = ask(&self.backend)?;
-            self.backend.0.advance(now)?;
-            Ok((before, ask(&self.backend)?))
+            let before = ask(&*self.backend)?;
+            step.run(&mut *self.backend)?;
+            Ok((before, ask(&*self.backend)?))
         })
         .map_err(by_application)?;
         let Some(at) = before
@@ -154,14 +182,21 @@ impl<'c, M: Simulated> Reference<'c, M> {
         let what = format!(
             "changes the reply to `{}`, and `next_deadline` had not announced it; without traffic it would never happen{}",
             describe_query::<M>(&queries[at]),
-            side_by_side([("before", &before), ("after", &after)])
+            side_by_side([("old reply", &before), ("new reply", &after)])
         );
         Err((Rule::LogTime, what))
     }
 
     fn query_checked(&self, bytes: &[u8]) -> Result<Vec<u8>, Broken> {
         let decode = || codec::decode_query::<M::Query>(bytes);
-        let reply = guarded(|| self.backend.0.query(decode()?)).map_err(by_application)?;
+        let reply = match self.backend.store().downcast_ref::<M::Store>() {
+            Some(store) => guarded(|| store.query(decode()?)),
+            None => match guarded(|| self.backend.query(bytes)).map_err(by_application)? {
+                reply if codec::is_refusal(&reply) => return Ok(reply),
+                reply => guarded(|| Ok(own_reply(&reply)?)),
+            },
+        };
+        let reply = reply.map_err(by_application)?;
         let expected =
             self.model.as_ref().map(|model| guarded(|| Ok(model.query(self.now, decode()?))));
         check_reply::<M>(&reply, expected)
@@ -200,6 +235,7 @@ fn check_reply<M: Simulated>(
 pub(super) trait AnyReference {
     fn context(&mut self) -> &mut EntryContext;
     fn step(&mut self, step: Step) -> Vec<u8>;
+    fn migrate(&mut self, index: LogIndex, version: u8);
     fn answer(&self, query: &[u8]) -> Vec<u8>;
 }
 
@@ -210,6 +246,13 @@ impl<M: Simulated> AnyReference for Reference<'_, M> {
 
     fn step(&mut self, step: Step) -> Vec<u8> {
         self.run(step)
+    }
+
+    fn migrate(&mut self, index: LogIndex, version: u8) {
+        while self.version < version {
+            self.version += 1;
+            self.run(Step::Migrate(index, self.version));
+        }
     }
 
     fn answer(&self, query: &[u8]) -> Vec<u8> {
@@ -233,12 +276,14 @@ impl StateMachine for Box<dyn AnyReference + '_> {
         self.step(Step::Advance(index, log_time, context));
     }
 
-    fn agree(&mut self, _: LogIndex, agreement: &Agreement) {
+    fn agree(&mut self, index: LogIndex, agreement: &Agreement) {
+        self.migrate(index, agreement.machine_version);
         self.context().version = agreement.machine_version;
         self.context().state_bytes_max = agreement.state.bytes_max;
     }
 
-    fn apply(&mut self, context: CommandContext, command: &[u8]) -> Self::Reply {
+    fn apply(&mut self, at: state_machine::CommandContext, command: &[u8]) -> Self::Reply {
+        let context = CommandContext::new(at, self.context().version);
         DeferredReply::ready(self.step(Step::Command(context, command.to_vec())))
     }
 

@@ -18,10 +18,13 @@ mod history;
 mod hosts;
 #[cfg(not(feature = "sim"))]
 mod isolation;
+mod ledger;
 #[cfg(not(feature = "sim"))]
 mod locks;
 #[cfg(not(feature = "sim"))]
 mod map;
+#[cfg(not(feature = "sim"))]
+mod migrations;
 #[cfg(not(feature = "sim"))]
 mod nodes;
 #[cfg(not(feature = "sim"))]
@@ -39,8 +42,14 @@ mod processes;
 mod services;
 #[cfg(feature = "sim")]
 mod simulated;
+#[cfg(feature = "sim")]
+mod simulated_migrations;
 #[path = "../../examples/disk_store/store.rs"]
 mod store;
+#[cfg(feature = "sim")]
+mod stories;
+#[cfg(all(target_os = "linux", target_env = "gnu", not(feature = "sim")))]
+mod system_clock;
 mod values;
 
 use embed::{CommandContext, Machine};

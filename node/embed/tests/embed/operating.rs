@@ -113,6 +113,22 @@ async fn a_member_whose_state_differs_is_named_and_never_answers_again() {
 }
 
 #[tokio::test]
+async fn members_without_a_majority_for_any_state_are_not_ready() {
+    let hosts = Hosts::new();
+    let nodes = hosts.three::<Fragile>().await;
+    for (value, node) in (1..).zip(&nodes) {
+        node.read(move |it| it.0.set(value)).await.unwrap();
+    }
+    for node in &nodes {
+        let why = async || node.monitor().readiness().await.err().map(|it| it.to_string());
+        until("it says so", async || why().await.is_some_and(|it| it.contains("no majority")))
+            .await;
+    }
+    nodes[0].command(4).await.unwrap();
+    until("they agree again", async || nodes[0].monitor().readiness().await.is_ok()).await;
+}
+
+#[tokio::test]
 async fn a_panic_of_the_machine_stops_its_node_with_the_reason_and_one_of_a_reader_does_not() {
     let hosts = Hosts::new();
     let node = std::sync::Arc::new(hosts.start::<Fragile>(1, 1).await);

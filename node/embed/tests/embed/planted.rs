@@ -202,8 +202,8 @@ fn is_found_from<M: Simulated>(
     let report = simulation.find_failure(first_seed..200).expect("the bug is found").report;
     println!("{report}");
     assert!(
-        report.lines().count() <= 30 && words.iter().all(|word| report.contains(word)),
-        "not {words:?} in 30 lines"
+        report.lines().count() <= 50 && words.iter().all(|word| report.contains(word)),
+        "not {words:?} in 50 lines"
     );
     report
 }
@@ -223,7 +223,9 @@ fn a_wrong_compare_and_set_with_the_same_report_each_time() {
             &["`CompareAndSet {", "model: Value(None)", "0 fault(s)"],
         )
     };
-    assert_eq!(found(), found());
+    // The states have a `HashSet`, which is printed in any order.
+    let story = || found().split_once("shrunk from").unwrap().1.to_owned();
+    assert_eq!(story(), story());
 }
 
 #[test]

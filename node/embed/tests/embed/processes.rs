@@ -1,8 +1,9 @@
 //! Embedded nodes in three real processes that are killed, paused, and told to hand over leadership.
 
 use crate::hosts::{Hosts, until};
-use client::{Client, Options};
-use embed::{Handle, Replicable, ReplicatedMap, replicate};
+use crate::ledger::{Counting, v1, v2};
+use client::{Client, NodeId, Options};
+use embed::{Error, Handle, Replicable, ReplicatedMap, replicate};
 use rustix::process::{Pid, Signal, kill_process};
 use sim::streams::Stream;
 use simulator::embedded::clients::{Map, keep_watching, keep_writing, scan};
@@ -27,6 +28,10 @@ fn child() {
     std::thread::spawn(|| std::process::exit(std::io::stdin().lines().count() as i32));
     match &*program {
         "singleton" => singleton::main().unwrap(),
+        "ledger 1" => serve::<v1::Ledger>(),
+        "ledger 2" => serve::<v2::Ledger>(),
+        "ledger 3" => serve::<Counting>(),
+        "ledger 3 alone" => serve::<Counting<false>>(),
         "texts" => serve::<Map<String>>(),
         _ => serve::<Map<u64>>(),
     }
@@ -38,7 +43,10 @@ fn serve<M: Replicable>() {
         var("NODE").unwrap(),
         Vec::from_iter(var("MEMBERS").unwrap().split(',').map(String::from)),
     );
-    let node = replicate::<M>(&number).founder(number.parse().unwrap(), &members);
+    let mut node = replicate::<M>(&number).founder(number.parse().unwrap(), &members);
+    if var("PROGRAM").unwrap().starts_with("ledger") {
+        node = node.snapshot_log_bytes(1 << 20);
+    }
     panic!(
         "{}",
         tokio::runtime::Runtime::new()
@@ -225,6 +233,70 @@ async fn the_history_of_a_map_on_real_processes_is_linearizable() {
     let (calls, changes) = history.check().unwrap();
     println!("{} faults, {calls} calls, {changes} watched changes", faults());
     assert!(changes > 0);
+}
+
+#[tokio::test]
+async fn two_migrations_and_a_rollback_under_load_keep_all_states_equal() {
+    let (mut processes, client) = Processes::start("ledger 1").await;
+    let (ledger, admin) = (Handle::<v2::Ledger>::new(client.clone()).unwrap(), client.admin());
+    let (mut savers, deposits) = (JoinSet::new(), Arc::new(AtomicU64::new(0)));
+    for account in 0..8 {
+        let (ledger, deposits) = (ledger.clone(), deposits.clone());
+        savers.spawn(async move {
+            for balance in 1.. {
+                assert_eq!(ledger.command((format!("{account:2000}"), 1)).await, Ok(balance));
+                deposits.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+    }
+    let status = async |node| admin.status(NodeId(node)).await.ok();
+    // Each process writes a snapshot of its own, which the next build has to read.
+    let mut deploy = async |program, node| {
+        let leader = admin.members().await.unwrap().leader.0;
+        let before = status(leader).await.unwrap().last_index;
+        processes.program = program;
+        processes.restart(node);
+        let count = deposits.load(Ordering::Relaxed);
+        until("it has caught up, and has a new snapshot", async || {
+            deposits.load(Ordering::Relaxed) > count + 500
+                && status(node).await.is_some_and(|it| it.snapshot_index > before)
+        })
+        .await;
+    };
+    let version = async || match ledger.query(v2::Query::Highest).await {
+        Err(Error::Refused(_)) => 1,
+        _ => 2 + ledger.query(v2::Query::Balance("deposits".into())).await.unwrap().min(1),
+    };
+    let lead = async |node| {
+        until("it leads", async || admin.transfer(Some(NodeId(node))).await.is_ok()).await;
+    };
+    deploy("ledger 1", 3).await;
+    deploy("ledger 2", 1).await;
+    lead(1).await;
+    deploy("ledger 1", 3).await;
+    deploy("ledger 1", 1).await;
+    for (from, program) in [(1, "ledger 2"), (2, "ledger 3")] {
+        for node in 1..=3 {
+            assert_eq!(version().await, from);
+            lead(node).await;
+            deploy(program, node).await;
+        }
+        until("they agree", async || version().await == from + 1).await;
+    }
+    let migrated = status(admin.members().await.unwrap().leader.0).await.unwrap().last_index;
+    for node in 1..=3 {
+        until("it has compacted", async || status(node).await.unwrap().snapshot_index > migrated)
+            .await;
+        deploy("ledger 3 alone", node).await;
+    }
+    assert!(savers.try_join_next().is_none(), "a balance was wrong");
+    savers.shutdown().await;
+    for node in 1..=3 {
+        let checks = async || admin.state_checks(NodeId(node)).await.unwrap();
+        until("the states are compared", async || checks().await.confirmed_at > migrated).await;
+        assert_eq!(checks().await.diverged, []);
+    }
+    println!("{deposits:?} deposits");
 }
 
 #[cfg(target_os = "linux")]

@@ -16,6 +16,7 @@ fn at(millis: u64) -> CommandContext {
         index: LogIndex(1),
         log_time: Hlc::from_millis(millis),
         offset: 0,
+        version: 1,
     }
 }
 

@@ -46,6 +46,8 @@ pub struct Sample {
     loop_time: LoopTime,
     uptime: Micros,
     level: u16,
+    /// For a custom typed machine: its agreed version, and whether an earlier one is still needed.
+    migration: Option<(u8, bool)>,
     timeout: TimeoutStatus,
     clocks: [ClockMetric; 10],
     /// `None` for another state machine.
@@ -85,6 +87,7 @@ impl Sample {
             loop_time: recorder.loop_time,
             uptime: now.monotonic,
             level: replica.agreement().level,
+            migration: replica.is_migrating().map(|it| (replica.agreement().machine_version, it)),
             timeout: replica.raft().timeout_status(),
             clocks: clock_metrics(now, replica),
             queues: None,
@@ -121,6 +124,8 @@ impl Sample {
             ("posthaste_is_fit", "1 if the node is healthy and its log is complete, so that it may become the leader", Some(status.is_fit.into())),
             ("posthaste_is_removed", "1 if the node was removed from the cluster", Some(status.is_removed.into())),
             ("posthaste_level", "the cluster's feature level", Some(self.level.into())),
+            ("posthaste_machine_version", "the version of a custom state machine that the members agree on", self.migration.map(|it| it.0.into())),
+            ("posthaste_is_migrating", "1 while the node needs the code of an earlier version of its state machine", self.migration.map(|it| it.1.into())),
             ("posthaste_term", "the node's Raft term, which rises with every election", Some(status.term.0)),
             ("posthaste_elections_total", "elections that the node has observed, which equals its term", Some(status.term.0)),
             ("posthaste_election_timeout_microseconds", "the shortest election timeout in force", Some(self.timeout.election_timeout.0)),

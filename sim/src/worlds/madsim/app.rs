@@ -35,6 +35,8 @@ use super::faults::Faults;
 use super::hosts::Subnet;
 use super::service::{self, Service};
 pub use super::service::{Host, ServiceError};
+use super::shrinking;
+pub use super::shrinking::each_seed;
 use super::world::{SharedWorld, World, kind};
 use super::{process, simulate, time_servers};
 use crate::checkers::oracle::{Rule, Violation};
@@ -42,7 +44,7 @@ use crate::checkers::outcome::Outcome;
 use crate::scenario::Scenario;
 use crate::support::streams::Stream;
 use crate::sweep;
-pub use crate::sweep::{SEED_VARIABLE, each_seed, find_failure};
+pub use crate::sweep::{SEED_VARIABLE, find_failure};
 use crate::trace::{Party, Trace};
 use crate::worlds::real_nodes::pause::pause_us;
 use ::madsim::runtime::{Handle, NodeHandle};
@@ -164,13 +166,19 @@ impl Simulation {
     /// # Panics
     /// Never: a panic inside the run becomes the verdict.
     #[must_use]
-    pub fn run<F, R, E>(self, story: F) -> Outcome
+    pub fn run<F, R, E>(mut self, story: F) -> Outcome
     where
         F: FnOnce(Cluster) -> R + Send + 'static,
         R: Future<Output = Result<(), E>> + Send + 'static,
         E: Display,
     {
-        self.run_traced(sweep::trace_for_user_test(), story)
+        if self.service.is_none() {
+            return self.run_traced(sweep::trace_for_user_test(), story);
+        }
+        shrinking::run_service(self.scenario.clone(), |scenario, trace| {
+            self.scenario = scenario;
+            self.run_traced(trace, story)
+        })
     }
 
     /// Like [`run`](Self::run), but writes to `trace`.

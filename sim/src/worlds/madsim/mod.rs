@@ -32,6 +32,7 @@ mod matching;
 mod process;
 mod restore;
 mod service;
+mod shrinking;
 mod stagger;
 mod stranger;
 mod supervised;

@@ -10,9 +10,9 @@ use super::world::{MachineHandle, SharedWorld, World, kind};
 use super::{tcp_faults, time_servers};
 use crate::checkers::oracle::{Rule, excuses};
 use crate::support::streams::Stream;
-use crate::trace::NodeEventKind;
+use crate::trace::{NodeEventKind, Party, story};
 use crate::worlds::real_nodes::{lock, node_index};
-use engine::ids::Term;
+use engine::ids::{LogIndex, Term};
 use engine::replica::OpenError;
 use engine::storage::StorageError;
 use madsim::runtime::Handle;
@@ -131,6 +131,20 @@ impl Host {
             .downcast_ref::<T>()
             .expect("it has one type")
             .clone()
+    }
+
+    #[must_use]
+    pub fn is_traced(&self) -> bool {
+        self.0.machine.shared.lock().trace.is_read()
+    }
+
+    /// Traces the command at an entry and offset, unless another node has applied it first.
+    pub fn note_command(&self, place: (LogIndex, u32), term: Term, words: impl FnOnce() -> String) {
+        let mut world = self.0.machine.shared.lock();
+        if world.last_traced_command < Some(place) {
+            world.last_traced_command = Some(place);
+            world.trace_step(Party::World, || story::entry(place.0, term, &words()));
+        }
     }
 
     /// Lets faults aim at the leader.

@@ -30,7 +30,7 @@ use crate::worlds::lockstep::time_servers::TimeServers;
 use crate::worlds::real_nodes::{lock, node_index};
 use client::{Client, Options};
 use engine::agreement::{LEVEL_MAX, LEVEL_MIN};
-use engine::ids::{NodeId, Term};
+use engine::ids::{LogIndex, NodeId, Term};
 use engine::raft::Membership;
 use madsim_tokio::time::Instant;
 use node::security::Secret;
@@ -71,6 +71,8 @@ pub(super) struct World {
     pub(super) leaders: Leaders,
     /// The highest term with an observed leader, and that leader.
     pub(super) last_leader: Option<(Term, u64)>,
+    /// The entry and the offset of the last command of a service that is in the trace.
+    pub(super) last_traced_command: Option<(LogIndex, u32)>,
     pub(super) digests: Digests,
     pub(super) votes: Votes,
     pub(super) beliefs: Beliefs,
@@ -137,6 +139,7 @@ impl SharedWorld {
             applied_us: Vec::new(),
             leaders: Leaders::default(),
             last_leader: None,
+            last_traced_command: None,
             digests: Digests::default(),
             votes: Votes::default(),
             beliefs: Beliefs::default(),

@@ -6,6 +6,7 @@ use crate::codec::fingerprint::{Fingerprint, chain};
 use crate::codec::{
     self, REPLY_BYTES_MAX, STATE_DEPTH_MAX, TypedReply, opaque::Opaque, shape::Shape,
 };
+use crate::context::CommandContext;
 use crate::disk::StoreError;
 use crate::error::{MapError, Refusal};
 use crate::host::backend::unrestorable;
@@ -13,7 +14,6 @@ use crate::machine::Data;
 use crate::map::keys::{in_range, owned_range};
 use crate::map::protocol::{MapCommand, MapQuery, MapReply, QUEUEING_VERSION};
 use engine::ids::fencing::{epoch_start, restore_point};
-use engine::state_machine::CommandContext;
 use std::collections::BTreeMap;
 use std::mem::take;
 

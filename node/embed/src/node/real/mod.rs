@@ -133,7 +133,7 @@ async fn start_worker(
     let work = move || {
         let opening = || -> Result<_, StoreError> {
             let lock = build.keeps_state.then(|| storage::lock(&place)).transpose()?;
-            let backend = (build.open)(Storage(Place::Directory(place.clone())))?;
+            let backend = build.open(Storage(Place::Directory(place.clone())))?;
             Ok((Hosted::new(backend, build, bounds)?, lock))
         };
         match opening() {

@@ -2,6 +2,7 @@
 
 use crate::scenario::{Admin, Scenario};
 use crate::support::streams::Stream;
+use std::ops::Range;
 
 /// How many times a client runs its code while there are faults.
 const ROUNDS_PER_CLIENT: u64 = 40;
@@ -27,6 +28,15 @@ pub(crate) enum MemberChange {
     Remove(u64),
 }
 
+/// A node that returns to the older build for a while.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Rollback {
+    node: u64,
+    during_us: Range<u64>,
+    /// The member that is upgraded only afterwards, and so keeps the version from rising.
+    last: u64,
+}
+
 /// A cluster with its faults, and what its clients and its operator do.
 #[derive(Clone, PartialEq, Debug)]
 #[non_exhaustive]
@@ -37,6 +47,7 @@ pub struct Case {
     pub rounds: Vec<Round>,
     /// The nodes that begin with an older build, each with the time from which it starts the newer, in microseconds.
     pub upgrades: Vec<(u64, u64)>,
+    pub(crate) rollback: Option<Rollback>,
     /// The changes of the membership, by time in microseconds.
     pub(crate) changes: Vec<(u64, MemberChange)>,
     /// Whether the trace has every message and every change of a node.
@@ -50,6 +61,7 @@ impl Case {
             scenario,
             rounds: Vec::new(),
             upgrades: Vec::new(),
+            rollback: None,
             changes: Vec::new(),
             is_detailed: false,
         }
@@ -94,8 +106,26 @@ impl Case {
             case.scenario.add_restart(node, at_ms, at_ms + stream.between(1, 500));
             case.upgrades.push((node, at_ms * 1_000));
         }
+        case.add_rollback(&mut Stream::new(seed, "rollback"));
         case.scenario.faults.sort_by_key(|fault| fault.at_ms);
         case
+    }
+
+    /// Rolls the first upgraded node back, if the last stays a member.
+    fn add_rollback(&mut self, stream: &mut Stream) {
+        let times = || self.upgrades.iter().map(|&(node, at_us)| (at_us / 1_000, node));
+        let Some(((first_ms, node), (last_ms, last))) = times().min().zip(times().max()) else {
+            return;
+        };
+        let is_removed = self.changes.iter().any(|it| it.1 == MemberChange::Remove(last));
+        let last_ms = last_ms.min(self.scenario.faults_ms);
+        if is_removed || first_ms + 3 > last_ms {
+            return;
+        }
+        let back_ms = stream.between(first_ms.midpoint(last_ms), last_ms - 2);
+        self.scenario.add_restart(node, back_ms, back_ms + 1);
+        self.scenario.add_restart(node, last_ms, last_ms + 1);
+        self.rollback = Some(Rollback { node, during_us: back_ms * 1_000..last_ms * 1_000, last });
     }
 
     /// A case that repeats this one up to a random time, and then has some other rounds, or more faults.
@@ -115,6 +145,14 @@ impl Case {
     /// Whether a node that starts at `now_us` runs the older build.
     #[must_use]
     pub fn runs_older_build(&self, node: u64, now_us: u64) -> bool {
-        self.upgrades.iter().any(|(old, until_us)| *old == node && now_us < *until_us)
+        let is_old = |node| self.upgrades.iter().any(|it| it.0 == node && now_us < it.1);
+        // Shrinking may have removed the last node, or all upgrades.
+        let is_rolled_back = |it: &Rollback| {
+            it.node == node
+                && it.during_us.contains(&now_us)
+                && it.last <= self.scenario.nodes
+                && is_old(it.last)
+        };
+        is_old(node) || self.rollback.as_ref().is_some_and(is_rolled_back)
     }
 }

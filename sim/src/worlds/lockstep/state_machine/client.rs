@@ -66,6 +66,10 @@ impl Client {
         }
     }
 
+    pub(super) fn has_session(&self, session: SessionId) -> bool {
+        self.session.is_some_and(|(own, _)| own == session)
+    }
+
     /// The next request and its destination. After a timeout, a new destination is chosen at random.
     ///
     /// # Panics

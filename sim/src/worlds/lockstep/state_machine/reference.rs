@@ -30,6 +30,9 @@ struct Read<R> {
     replies: Vec<R>,
 }
 
+/// A command that has taken effect, with its session and its reply.
+pub(super) type AppliedCommand<R> = (SessionId, Vec<u8>, R);
+
 /// The reference copy of the user's state machine: it applies the committed log once, and no fault affects it.
 pub(super) struct Reference<S: StateMachine> {
     pub(super) machine: S,
@@ -43,6 +46,8 @@ pub(super) struct Reference<S: StateMachine> {
     timeline: Timeline,
     /// The reply to every command that took effect.
     replies: BTreeMap<(SessionId, Sequence), S::Reply>,
+    /// The commands of the last entry.
+    pub(super) last_commands: Vec<AppliedCommand<S::Reply>>,
     /// The pending query of each client, which has at most one.
     reads: BTreeMap<u64, Read<S::Reply>>,
 }
@@ -58,6 +63,7 @@ impl<S: StateMachine> Reference<S> {
             agreement: None,
             timeline: Timeline::default(),
             replies: BTreeMap::new(),
+            last_commands: Vec::new(),
             reads: BTreeMap::new(),
         }
     }
@@ -65,6 +71,11 @@ impl<S: StateMachine> Reference<S> {
     /// The index of the last entry that any node has reported as applied.
     pub(super) fn applied(&self) -> LogIndex {
         self.applied
+    }
+
+    /// The version of the machine that the members agree on.
+    pub(super) fn version(&self) -> u8 {
+        self.agreement.map_or(1, |it| it.machine_version)
     }
 
     /// The reference state's digest; every node must have the same digest at this applied index.
@@ -75,6 +86,7 @@ impl<S: StateMachine> Reference<S> {
     /// Applies the next committed entry.
     pub(super) fn apply(&mut self, entry: &CommittedEntry) {
         assert_eq!(entry.index, self.applied.next());
+        self.last_commands.clear();
         self.record_entry_time(entry);
         self.machine.advance(entry.index, entry.stamp);
         let window_millis = self.agreement.map_or(0, |it| it.settings.dedup_window_millis);
@@ -160,6 +172,7 @@ impl<S: StateMachine> Reference<S> {
                     let mut reply = self.machine.apply(context, command);
                     session.record(sequence, reply.clone());
                     S::tell(&mut reply);
+                    self.last_commands.push((block.session, command.to_vec(), reply.clone()));
                     self.replies.insert((block.session, sequence), reply);
                 }
                 self.sessions.update_reply_total();

@@ -17,7 +17,7 @@ use crate::checkers::outcome::{Outcome, RunStats};
 use crate::scenario::Fault;
 use crate::scenario::tape::{Address, Kind, Recorder};
 use crate::support::streams::Stream;
-use crate::trace::{NodeEventKind, NodeState, Party, Trace, TraceEventKind, format};
+use crate::trace::{NodeEventKind, NodeState, Party, Trace, TraceEventKind, format, story};
 use crate::workloads::admin::OperatorAction;
 use crate::worlds::injector::Runner;
 use crate::worlds::lockstep::event::Event;
@@ -26,7 +26,7 @@ use crate::worlds::lockstep::world::{CheckResult, SimulationTest, World, kind};
 use engine::agreement::LEVEL_MAX;
 use engine::api::{Response, Token};
 use engine::engine::RoleName;
-use engine::ids::{LogIndex, NodeId};
+use engine::ids::{LogIndex, NodeId, Term};
 use engine::raft::{Change, ChangeRequest, Membership, Message, Step};
 use engine::record::EntryKind;
 use engine::replica;
@@ -205,14 +205,17 @@ impl<A: Application> SimulationTest for MachineTest<'_, A> {
                 if let Some(entry) =
                     world.committed.log().entry(world.own.reference.applied().next())
                 {
+                    let (place, version) =
+                        ((entry.index, entry.term), world.own.reference.version());
+                    world.own.reference.apply(entry);
+                    world.trace_entry(place, version);
                     let MachineTest { application, reference, .. } = &mut world.own;
-                    reference.apply(entry);
                     application.take_violation(now_us)?;
                     application.check_reference(&reference.machine).map_err(|what| {
                         Violation::new(
                             Rule::Application,
                             now_us,
-                            format!("after entry {}: {what}", entry.index),
+                            format!("after entry {}: {what}", place.0),
                         )
                     })?;
                     let digest = world.own.reference.digest();
@@ -274,8 +277,13 @@ impl<A: Application> SimulationTest for MachineTest<'_, A> {
             world.node(node).start(now_us, scenario, |_| machine)?;
             world.announce_builds();
             if world.node(node).life > 1 && !world.own.case.is_detailed {
+                let words = match world.own.case {
+                    case if case.upgrades.is_empty() => "restarts",
+                    case if case.runs_older_build(node, now_us) => "restarts with the older build",
+                    _ => "restarts with the newer build",
+                };
                 world.trace_step(Party::Node(node), || {
-                    TraceEventKind::Turn(NodeEventKind::Starts, "restarts".to_owned())
+                    TraceEventKind::Turn(NodeEventKind::Starts, words.to_owned())
                 });
             }
         }
@@ -317,6 +325,27 @@ impl<A: Application> World<'_, MachineTest<'_, A>> {
     ) {
         let arrivals = self.links.draw_arrival_delays(self.now_us, from, to, kind);
         self.deliver(arrivals, event);
+    }
+
+    /// Traces what the reference has done with the entry at `(index, term)`, before which it had `version`.
+    fn trace_entry(&mut self, (index, term): (LogIndex, Term), version: u8) {
+        if !self.trace.is_read() {
+            return;
+        }
+        let MachineTest { application, reference, clients, .. } = &mut self.own;
+        let commands = reference.last_commands.drain(..).map(|(session, command, reply)| {
+            let client = (0..).zip(&*clients).find(|(_, it)| it.has_session(session));
+            let command = application.describe(&Operation::Command(command));
+            let words = format!("{command} -> {}", application.describe_reply(&reply));
+            (client.map_or(Party::World, |(number, _)| Party::Client(number)), words)
+        });
+        let mut lines = Vec::from_iter(commands);
+        if reference.version() > version {
+            lines.push((Party::World, format!("all agree on version {}", reference.version())));
+        }
+        for (who, words) in lines {
+            self.trace_step(who, || story::entry(index, term, &words));
+        }
     }
 
     /// Tells every node the builds of the others.

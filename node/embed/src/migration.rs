@@ -1,0 +1,48 @@
+//! How a machine takes over from the type of an earlier version. Next: `host::migrating`, which runs both in turn.
+
+use crate::host::Build;
+use crate::host::backend::{Backend, Encoded};
+use crate::machine::Machine;
+use crate::replicable::InMemory;
+use std::any::Any;
+use std::marker::PhantomData;
+use std::mem::take;
+
+/// The change from an older type of a machine to `M`; see [`Machine::MIGRATION`].
+///
+/// A node runs the older type, with its commands, queries and snapshots, until all members have the newer. At that entry
+/// of the log every node converts its state with `From`, which must be deterministic.
+#[derive(Debug)]
+pub struct Migration<M> {
+    pub(crate) conversion: Conversion,
+    machine: PhantomData<fn() -> M>,
+}
+
+/// A [`Migration`] without its types.
+#[derive(Clone, Copy, Debug)]
+pub struct Conversion {
+    pub(crate) older: fn() -> Build,
+    /// Takes the state out of the older type's store.
+    pub(crate) convert: fn(&mut dyn Any) -> Box<dyn Backend>,
+}
+
+impl<M: Machine> Migration<M> {
+    /// From `Old`, whose [`VERSION`](Machine::VERSION) is the one before `M`'s [`VERSION_MIN`](Machine::VERSION_MIN). It
+    /// may have a migration of its own.
+    #[must_use]
+    pub const fn from_older<Old: Machine>() -> Self
+    where
+        M: From<Old>,
+    {
+        assert!(
+            Old::VERSION + 1 == M::VERSION_MIN,
+            "set VERSION_MIN to the older type's VERSION plus one"
+        );
+        assert!(Old::BUILT_IN_HOOKS.is_none(), "a map or a list cannot be migrated");
+        let convert = |store: &mut dyn Any| -> Box<dyn Backend> {
+            let store = store.downcast_mut::<InMemory<Old>>().expect("the older type runs");
+            Box::new(Encoded::<M>(InMemory::new(M::from(take(&mut store.state)))))
+        };
+        Self { conversion: Conversion { older: Build::of::<Old>, convert }, machine: PhantomData }
+    }
+}

@@ -1,0 +1,186 @@
+//! Migrations on real nodes. `processes` has them under load.
+
+use crate::hosts::{Hosts, all_have_met, until};
+use crate::ledger::{Counting, Logging, MIGRATIONS, v1, v2};
+use crate::store::Command;
+use client::{Client, Options};
+use embed::{
+    CommandContext, Error, Handle, LocalError, Machine, Migration, Node, OnDisk, Refusal,
+    Replicable, Secret, User, replicate,
+};
+use engine::access::Rights;
+use serde::{Deserialize, Serialize};
+
+fn deposit(cents: u32) -> (String, u32) {
+    ("a".into(), cents)
+}
+
+async fn has_metric<M: Replicable>(node: &Node<M>, line: &str) -> bool {
+    node.monitor().metrics().await.is_ok_and(|page| page.lines().any(|it| it == line))
+}
+
+/// Waits until the node needs no old code. An idle node takes its second snapshot after the next entry.
+async fn is_migrated<M: Replicable>(node: &Node<M>, command: impl Fn() -> M::Command) {
+    until("it is migrated", async || {
+        node.command(command()).await.unwrap();
+        has_metric(node, "posthaste_is_migrating 0").await
+    })
+    .await;
+}
+
+/// Why the build `M` does not run on the directory of node 1.
+async fn refusal_of<M: Replicable>(hosts: &Hosts) -> String {
+    match replicate::<M>(hosts.data(1)).start().await {
+        Ok(node) => node.serve().await.to_string(),
+        Err(error) => error.to_string(),
+    }
+}
+
+#[tokio::test]
+async fn a_new_build_is_the_old_one_until_all_members_have_it() {
+    let hosts = Hosts::new();
+    let (new, old) = (hosts.start::<v2::Ledger>(1, 2).await, hosts.start::<v1::Ledger>(2, 2).await);
+    all_have_met(&new).await;
+    crate::hosts::transfer_to(&new).await;
+    new.command(deposit(u32::MAX)).await.unwrap();
+    assert_eq!(new.command(deposit(1)).await, Ok(u32::MAX.into()), "the old rule holds");
+    let highest = new.query(v2::Query::Highest).await;
+    assert!(matches!(highest, Err(Error::Refused(Refusal::Undecodable(_)))), "{highest:?}");
+    let (indexed, mut feed) = new.follow(|it| it.by_balance.len()).await.unwrap();
+    assert_eq!(indexed, 1, "a local read sees the new type");
+    new.command(("b".into(), 1)).await.unwrap();
+    assert_eq!(new.read_linearizable(|it| it.by_balance.len()).await, Ok(2));
+    assert!(has_metric(&new, "posthaste_is_migrating 1").await);
+
+    old.stop().await.unwrap();
+    let _upgraded = hosts.start::<v2::Ledger>(2, 2).await;
+    assert_eq!(feed.next().await.unwrap().at.version, 1);
+    assert_eq!(feed.next().await.unwrap_err(), LocalError::Migrated);
+    assert_eq!(new.command(deposit(1)).await, Ok(1 << 32));
+    assert_eq!(new.query(v2::Query::Highest).await, Ok(1 << 32));
+    assert!(has_metric(&new, "posthaste_machine_version 2").await);
+}
+
+#[tokio::test]
+async fn old_code_can_be_deleted_when_the_metric_says_so_and_not_before() {
+    let hosts = Hosts::new();
+    let first = hosts.start::<v1::Ledger>(1, 1).await;
+    first.command(deposit(7)).await.unwrap();
+    first.stop().await.unwrap();
+    let refusal = refusal_of::<Counting<false>>(&hosts).await;
+    assert!(refusal.contains("a command is of version 1, and this build begins at version 3"));
+
+    let first = hosts.start::<v1::Ledger>(1, 1).await;
+    let backup = hosts.home.path().join("backup");
+    first.backup(&backup).await.unwrap();
+    first.stop().await.unwrap();
+    let refusal = refusal_of::<Counting<false>>(&hosts).await;
+    assert!(refusal.contains("the snapshot is of version 1"), "{refusal}");
+
+    let third = hosts.start::<Counting>(1, 1).await;
+    is_migrated(&third, || deposit(0)).await;
+    third.stop().await.unwrap();
+    let refusal = refusal_of::<v1::Ledger>(&hosts).await;
+    assert!(refusal.contains("version 3 of the state machine, and this build has version 1"));
+
+    let lean = hosts.start::<Counting<false>>(1, 1).await;
+    assert_eq!(lean.query(v2::Query::Highest).await, Ok(7));
+    assert!(has_metric(&lean, "posthaste_is_migrating 0").await);
+    let joiner = replicate::<Counting<false>>(hosts.data(2));
+    let joiner = joiner.joining(&hosts.addresses[1], &hosts.addresses[..1]).start().await.unwrap();
+    assert_eq!(joiner.read_linearizable(|it| it.ledger.accounts["a"]).await, Ok(7));
+
+    let restored = replicate::<Counting>(hosts.data(3)).restoring(&hosts.addresses[2], &backup);
+    let restored = restored.start().await.unwrap();
+    is_migrated(&restored, || deposit(0)).await;
+    assert_eq!(restored.query(v2::Query::Highest).await, Ok(7));
+}
+
+#[tokio::test]
+async fn the_first_command_of_a_new_cluster_without_old_code_is_taken() {
+    for founders in [1, 1, 1, 3, 3, 3] {
+        let (hosts, mut nodes) = (Hosts::new(), Vec::new());
+        for node in 1..=founders {
+            nodes.push(hosts.start::<Counting<false>>(node, founders as usize).await);
+        }
+        assert_eq!(nodes[0].command(deposit(7)).await, Ok(7));
+    }
+}
+
+#[tokio::test]
+async fn a_store_is_migrated_once_through_restarts_and_a_restore() {
+    let (hosts, put) = (Hosts::new(), || Command::Put("a".into(), "b".into()));
+    let first = hosts.start::<OnDisk<Logging<1>>>(1, 1).await;
+    first.command(put()).await.unwrap();
+    first.backup(hosts.home.path().join("checkpointed")).await.unwrap();
+    first.stop().await.unwrap();
+    let refusal = refusal_of::<OnDisk<Logging<2, 2>>>(&hosts).await;
+    assert!(refusal.contains("the store is of version 1"), "{refusal}");
+
+    let backup = hosts.home.path().join("backup");
+    for _ in 0..2 {
+        let third = hosts.start::<OnDisk<Logging<3>>>(1, 1).await;
+        is_migrated(&third, put).await;
+        assert_eq!(third.query(MIGRATIONS.into()).await.unwrap().as_deref(), Some("23"));
+        third.stop().await.unwrap();
+    }
+    let lean = hosts.start::<OnDisk<Logging<3, 3>>>(1, 1).await;
+    lean.backup(&backup).await.unwrap();
+    let restored = replicate::<OnDisk<Logging<4>>>(hosts.data(2));
+    let restored = restored.restoring(&hosts.addresses[1], &backup).start().await.unwrap();
+    is_migrated(&restored, put).await;
+    assert_eq!(restored.query(MIGRATIONS.into()).await.unwrap().as_deref(), Some("234"));
+}
+
+/// Version 2 has other commands and queries, permits all of them, and cannot convert a state with an account.
+#[derive(Default, Serialize, Deserialize)]
+struct Unrelated;
+
+impl From<v1::Ledger> for Unrelated {
+    fn from(old: v1::Ledger) -> Self {
+        assert!(old.balances.is_empty());
+        Self
+    }
+}
+
+impl Machine for Unrelated {
+    const NAME: &str = "ledger";
+    const VERSION: u8 = 2;
+    const VERSION_MIN: u8 = 2;
+    const MIGRATION: Option<Migration<Self>> = Some(Migration::from_older::<v1::Ledger>());
+    type Command = ();
+    type Query = ();
+    type Reply = ();
+
+    fn apply(&mut self, _: CommandContext, (): ()) {}
+
+    fn query(&self, (): ()) {}
+
+    fn permits_query(_: &User, (): &()) -> bool {
+        true
+    }
+}
+
+#[tokio::test]
+async fn a_request_has_to_pass_the_checks_of_both_types() {
+    let (hosts, secret) = (Hosts::new(), Secret::mint().unwrap());
+    let founders = &hosts.addresses[..2];
+    let new = replicate::<Unrelated>(hosts.data(1)).founder(1, founders).secret(secret.clone());
+    let old = replicate::<v1::Ledger>(hosts.data(2)).founder(2, founders).secret(secret);
+    let (new, old) = (new.start().await.unwrap(), old.start().await.unwrap());
+    all_have_met(&new).await;
+    crate::hosts::transfer_to(&old).await;
+    old.command(deposit(7)).await.unwrap();
+    assert_eq!(new.read_linearizable(|_| ()).await, Err(LocalError::Unconvertible.into()));
+
+    crate::hosts::transfer_to(&new).await;
+    for refused in [old.command(deposit(7)).await.map(drop), new.command(()).await] {
+        assert!(refused.unwrap_err().has_no_effect());
+    }
+    let pass = new.client().admin().add_user("till", Rights::default()).await.unwrap();
+    let till = Client::connect_as(pass, Options::default()).await.unwrap();
+    let balance = || v1::Query::Balance("a".into());
+    let denied = Handle::<v1::Ledger>::new(till).unwrap().query(balance()).await.unwrap_err();
+    assert!(denied.to_string().contains("denies this request"), "{denied}");
+    assert_eq!(old.query(balance()).await, Ok(7));
+}
