@@ -147,6 +147,7 @@ impl<S: StateMachine> Replica<S> {
         {
             snapshots::load(&mut engine, &store, disk, &snapshot.meta, tell)?;
         }
+        snapshots::find_earlier_versions(&mut engine, disk)?;
         Ok(Self {
             engine,
             store,

@@ -44,7 +44,8 @@ pub(super) struct AgreementState {
     machine_versions: BTreeMap<NodeId, u8>,
     /// On a leader: the index of the last control entry (such as a settings or user change) that it appended.
     appended: Option<LogIndex>,
-    /// On a leader: the last entry with which it raised the version of a machine that migrates.
+    /// On a leader: whether its machine is trying a migration, and the last entry with which it has begun one.
+    is_trying_migration: bool,
     migration: LogIndex,
     /// The request that waits for the `appended` entry to be applied.
     waiting: Option<Token>,
@@ -62,6 +63,7 @@ impl AgreementState {
             levels: BTreeMap::new(),
             machine_versions: BTreeMap::new(),
             appended: None,
+            is_trying_migration: false,
             migration: LogIndex::ZERO,
             waiting: None,
             raise_wanted_at: None,
@@ -168,6 +170,7 @@ impl<S: StateMachine> Engine<S> {
     #[cold]
     fn raise_machine_version(&mut self, now: Now) {
         let agreed = self.agreeing.agreed;
+        self.agreeing.is_trying_migration = false;
         // A build that cannot read the log must not bar the way back to one that can.
         let has_failed = self.machine.detached().is_some_and(|it| it.failure().is_some());
         if agreed.level < LEVEL_MACHINE_VERSIONS || has_failed || !self.may_append_control_entry() {
@@ -180,7 +183,15 @@ impl<S: StateMachine> Engine<S> {
             _ => agreed.machine_version,
         });
         let machine_version = versions.fold(self.machine.version(), u8::min);
-        if machine_version > agreed.machine_version {
+        if machine_version <= agreed.machine_version {
+            return;
+        }
+        // A conversion that fails after the entry would stop all members, with no way back.
+        let machine = self.machine.detached_mut();
+        let can_migrate =
+            machine.map_or(Some(true), |it| it.can_migrate(machine_version, now.monotonic));
+        self.agreeing.is_trying_migration = can_migrate.is_none();
+        if can_migrate == Some(true) {
             let next = Agreement { machine_version, ..agreed };
             self.append_control_entry(now, None, |payload| next.write(payload));
             if self.machine.is_migratable() {
@@ -191,7 +202,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Whether a command would be checked by one version of the machine, and applied by the next.
     pub(super) fn is_migration_pending(&self) -> bool {
-        self.agreeing.migration > self.applied_index
+        self.agreeing.is_trying_migration || self.agreeing.migration > self.applied_index
     }
 
     #[cold]
@@ -330,7 +341,7 @@ impl<S: StateMachine> Engine<S> {
         effects: &mut Effects<S>,
     ) {
         (self.agreeing.appended, self.agreeing.raise_wanted_at) = (None, None);
-        self.agreeing.migration = LogIndex::ZERO;
+        (self.agreeing.is_trying_migration, self.agreeing.migration) = (false, LogIndex::ZERO);
         respond_all(self.agreeing.waiting.take(), &Response::Unknown { leader }, effects);
     }
 }

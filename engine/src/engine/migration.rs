@@ -1,7 +1,7 @@
 //! Compacts away what needs the code of an earlier version of the state machine, so that a later build can lack it.
 //!
-//! A member needs that code for a snapshot from before the version's entry. A new member needs it if it is sent the log
-//! from its start. Never converts a state. Next: `agreement` for the entry, `snapshots` for the compaction.
+//! A member needs that code if one of its two snapshots is from before the version's entry. A new member needs it if it
+//! is sent the log from its start. Never converts a state. Next: `agreement` for the entry, `snapshots` for the compaction.
 
 use super::Engine;
 use crate::ids::LogIndex;
@@ -13,19 +13,28 @@ impl<S: StateMachine> Engine<S> {
     /// that keeps all of that.
     pub(crate) fn is_migrating(&self) -> Option<bool> {
         let is_ahead = self.machine.version() > self.agreement().machine_version;
-        self.machine.is_migratable().then(|| is_ahead || self.stores_earlier_version())
+        let is_stored = self.is_before_migration(self.raft.base().index);
+        self.machine.is_migratable().then_some(is_ahead || is_stored)
     }
 
-    /// Requests the next snapshot that this takes. A log that was never compacted needs two, at different entries.
-    pub(super) fn compact_earlier_version(&mut self) {
-        if self.machine.is_migratable() && self.stores_earlier_version() {
-            self.snapshots.request_snapshot_covering(self.applied_index);
-        }
+    /// At startup: the snapshot of `index` is of an earlier version than the state.
+    pub(crate) fn note_earlier_snapshot(&mut self, index: LogIndex) {
+        self.snapshots.migrated_at = self.snapshots.migrated_at.max(index.next());
     }
 
-    fn stores_earlier_version(&self) -> bool {
-        let is_whole_log = self.raft.base().index == LogIndex::ZERO;
+    /// Whether another snapshot is due. The old ones stay until the members have compared their migrated states, so
+    /// that a corrected build can migrate again.
+    pub(super) fn wants_snapshot_after_migration(&self) -> bool {
+        let older = self.raft.snapshot().map_or(LogIndex::ZERO, |meta| meta.base.index);
+        let is_compared = || self.state_check_due().is_some() && !self.is_ahead_of_cluster_level();
+        self.is_before_migration(older)
+            && self.machine.is_migratable()
+            && (!is_compared() || self.state_checks().confirmed_at >= self.snapshots.migrated_at)
+    }
+
+    /// Whether the state after `index` is of an earlier version than the agreed one.
+    fn is_before_migration(&self, index: LogIndex) -> bool {
         self.agreement().machine_version > 1
-            && (is_whole_log || self.snapshot_index() < self.snapshots.migrated_at)
+            && (index == LogIndex::ZERO || index < self.snapshots.migrated_at)
     }
 }

@@ -40,7 +40,6 @@ impl<S: StateMachine> Engine<S> {
         if !is_possible || self.applied_index <= self.snapshot_index() {
             return;
         }
-        self.compact_earlier_version();
         self.update_referenced_entries();
         // Take a snapshot once it would free as many archived bytes as are normally logged between two snapshots. A
         // logged byte can be freed only once, so these extra snapshots are at most as frequent as the regular ones.
@@ -51,16 +50,16 @@ impl<S: StateMachine> Engine<S> {
             self.reclaim.next_at = now
                 + LOW_SPACE_SNAPSHOT_INTERVAL
                 + Micros(snapshot_bytes / SNAPSHOT_WRITE_BYTES_PER_US);
-        } else if self.is_log_near_reserve() {
+        } else if self.is_log_near_reserve() || self.wants_snapshot_after_migration() {
             self.snapshots.request_snapshot_covering(self.applied_index);
         }
     }
 
-    /// On a leader, while disk space is short: appends one tick entry if no entry follows the newest snapshot. An entry
+    /// On a leader, while disk space is short or after a migration: appends one tick entry if no entry follows the newest snapshot. An entry
     /// is purged only once two snapshots cover it, and the second snapshot needs a new entry.
     pub(super) fn append_reclaim_tick(&mut self, now: Now) {
-        if self.is_reclaim_urgent(now.monotonic)
-            && self.raft.last_index() == self.snapshot_index()
+        if self.raft.last_index() == self.snapshot_index()
+            && (self.is_reclaim_urgent(now.monotonic) || self.wants_snapshot_after_migration())
             && self.raft.last_index() != self.reclaim.tick
             && self.raft.transferring_to().is_none()
         {

@@ -43,7 +43,7 @@ pub(super) struct Snapshots {
     saving: Option<SnapshotMeta>,
     /// If a snapshot was explicitly requested: the entry that it must cover.
     wanted: Option<LogIndex>,
-    /// The last entry that is known to have raised the version of a machine that migrates, or a later one.
+    /// The snapshots before this entry are of an earlier version of a machine that migrates.
     pub(super) migrated_at: LogIndex,
     /// The log's new first index, while a purge up to it is pending.
     purge: Option<LogIndex>,
@@ -194,11 +194,11 @@ impl Snapshots {
         self.pace.on_applied(bytes);
     }
 
-    /// The last entry of the snapshot that was begun last or that a migration waits for, and the size of the entries
-    /// applied since. `saved` is the last entry of the newest durable one.
+    /// The last entry of the snapshot that was begun last, and the size of the entries applied since. `saved` is the
+    /// last entry of the newest durable one.
     pub(super) fn schedule(&self, saved: LogIndex) -> (LogIndex, u64) {
         let unsaved = self.writing.as_ref().map(|it| &it.meta).or(self.saving.as_ref());
-        (unsaved.map_or(saved, |meta| meta.last.index).max(self.migrated_at), self.applied_bytes)
+        (unsaved.map_or(saved, |meta| meta.last.index), self.applied_bytes)
     }
 
     /// After a restart: goes on with a [`schedule`](Self::schedule), and repeats a snapshot that was not saved.
@@ -211,7 +211,6 @@ impl Snapshots {
             self.applied_bytes = applied_bytes;
         }
         if begun > saved {
-            self.migrated_at = begun;
             self.request_snapshot_covering(begun);
         }
     }

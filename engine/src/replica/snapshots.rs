@@ -6,7 +6,8 @@ use crate::engine::restorer::RestoreFailure;
 use crate::limits::bounds::RESTORE_STEPS_PER_TURN;
 use crate::raft::SnapshotMeta;
 use crate::state_machine::StateMachine;
-use crate::storage::disk::{Disk, FileName};
+use crate::state_machine::snapshot_state::read_machine_version;
+use crate::storage::disk::{Disk, DiskOp, FileName};
 use crate::storage::{SnapshotDamage, StorageError, Store};
 
 /// Restores the state of the snapshot that recovery has chosen. The progress callback `tell` gets the bytes restored so
@@ -29,6 +30,25 @@ pub(super) fn load<S: StateMachine>(
             StorageError::SnapshotDamaged { file, damage: SnapshotDamage::State, base }.into()
         }
     })
+}
+
+/// At startup: tells the engine of the snapshot files that are of an earlier version of a machine that migrates.
+pub(super) fn find_earlier_versions<S: StateMachine>(
+    engine: &mut Engine<S>,
+    disk: &mut impl Disk,
+) -> Result<(), StorageError> {
+    let agreed = engine.agreement().machine_version;
+    if agreed == 1 || engine.is_migrating().is_none() {
+        return Ok(());
+    }
+    for (file, bytes) in disk.list()? {
+        let FileName::Snapshot(index) = file else { continue };
+        let read = |offset, len| disk.perform(&DiskOp::Read { file, offset, len }).ok();
+        if read_machine_version(bytes, read).is_some_and(|version| version < agreed) {
+            engine.note_earlier_snapshot(index);
+        }
+    }
+    Ok(())
 }
 
 impl<S: StateMachine> Replica<S> {

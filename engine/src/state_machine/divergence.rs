@@ -46,6 +46,8 @@ pub(crate) struct Judge {
     /// The last entries with and without a majority.
     agreed_at: LogIndex,
     disputed_at: LogIndex,
+    /// The members' checksums at `disputed_at`.
+    disputed: BTreeMap<NodeId, u64>,
 }
 
 impl Judge {
@@ -71,8 +73,8 @@ impl Judge {
             |sum: &&u64| 2 * votes.iter().filter(|other| other == sum).count() > voters.len();
         let Some(majority) = votes.iter().find(is_majority) else {
             // A node that has just joined knows no voters yet.
-            if votes.len() == voters.len() && !voters.is_empty() {
-                self.disputed_at = self.disputed_at.max(index);
+            if votes.len() == voters.len() && !voters.is_empty() && index >= self.disputed_at {
+                (self.disputed_at, self.disputed) = (index, checksums);
             }
             return;
         };
@@ -92,10 +94,14 @@ impl Judge {
             .iter()
             .filter(|(node, (_, agrees))| !agrees && membership.contains(**node));
         let confirmed = self.verdicts.get(&own).filter(|(_, agrees)| *agrees);
+        // The operator ends a dispute by removing all but one side.
+        let mut sides = membership.incoming().iter().filter_map(|node| self.disputed.get(node));
+        let has_sides = sides.next().is_some_and(|first| sides.any(|other| other != first));
         StateChecks {
             confirmed_at: confirmed.map_or(LogIndex::ZERO, |(index, _)| *index),
             diverged: diverged.map(|(node, (index, _))| (*node, *index)).collect(),
-            disputed_at: (self.disputed_at > self.agreed_at).then_some(self.disputed_at),
+            disputed_at: (has_sides && self.disputed_at > self.agreed_at)
+                .then_some(self.disputed_at),
         }
     }
 }

@@ -26,6 +26,7 @@ use crate::limits::Limits;
 use crate::state_machine::{RestoreError, read_value};
 use crate::timekeeping::{StampBounds, Supplement, Timeline};
 use alloc::vec::Vec;
+use bytes::Bytes;
 
 /// The size of the trailing length field.
 pub(crate) const LENGTH_BYTES: usize = 8;
@@ -103,6 +104,19 @@ pub fn split_sections(mut bytes: &[u8]) -> Result<SnapshotSections<'_>, RestoreE
     let (machine, mut sessions) = rest.split_at(machine_len);
     let agreed = read_agreed(&mut sessions)?;
     Ok(SnapshotSections { shortage, machine, agreed, sessions })
+}
+
+/// The agreed version of the machine in a file of `bytes` that ends with a snapshot's state, and of which `read(offset, len)` returns a part.
+pub(crate) fn read_machine_version(
+    bytes: u64,
+    mut read: impl FnMut(u64, usize) -> Option<Bytes>,
+) -> Option<u8> {
+    let end = bytes.checked_sub(LENGTH_BYTES as u64)?;
+    let len = u64::from_le_bytes(*read(end, LENGTH_BYTES)?.first_chunk()?);
+    // bincode's varints take at most twice the memory of their values.
+    let section = read(end.checked_sub(len)?, (1 + 2 * size_of::<Agreement>()).min(len as usize))?;
+    let (VERSION_WITH_AGREEMENT.., mut rest) = section.split_first()? else { return Some(1) };
+    read_value(&mut rest, "the agreement").ok().map(|it: Agreement| it.machine_version)
 }
 
 /// Decodes the snapshot's first section, the disk space shortage, and advances `bytes` past it.

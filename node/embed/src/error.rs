@@ -148,7 +148,9 @@ pub enum LocalError {
     #[error("the change feed was closed because the state was migrated; call `follow` again")]
     Migrated,
     /// An older type of the machine still runs, and its state cannot be converted for a read.
-    #[error("the migration fails on this node's state; see its log, and roll the node back")]
+    #[error(
+        "the migration fails on this node's state; see its log, and correct the build or roll it back"
+    )]
     Unconvertible,
     /// The feed's reader has fallen too far behind.
     #[error("the change feed was closed because its reader fell behind; call `follow` again")]

@@ -1,5 +1,6 @@
 //! How a machine takes over from the type of an earlier version. Next: `host::migrating`, which runs both in turn.
 
+use crate::codec::fingerprint::Fingerprint;
 use crate::host::Build;
 use crate::host::backend::{Backend, Encoded};
 use crate::machine::Machine;
@@ -11,7 +12,8 @@ use std::mem::take;
 /// The change from an older type of a machine to `M`; see [`Machine::MIGRATION`].
 ///
 /// A node runs the older type, with its commands, queries and snapshots, until all members have the newer. At that entry
-/// of the log every node converts its state with `From`, which must be deterministic.
+/// of the log every node converts its state with `From`, which must be deterministic. A state that is still
+/// the older type's `Default` becomes `M`'s.
 #[derive(Debug)]
 pub struct Migration<M> {
     pub(crate) conversion: Conversion,
@@ -41,7 +43,12 @@ impl<M: Machine> Migration<M> {
         assert!(Old::BUILT_IN_HOOKS.is_none(), "a map or a list cannot be migrated");
         let convert = |store: &mut dyn Any| -> Box<dyn Backend> {
             let store = store.downcast_mut::<InMemory<Old>>().expect("the older type runs");
-            Box::new(Encoded::<M>(InMemory::new(M::from(take(&mut store.state)))))
+            let old = take(&mut store.state);
+            // So a new cluster begins alike with the old code and without it.
+            let hash = |state| Fingerprint::of(state).ok().map(|it| it.hash);
+            let is_default = hash(&old).is_some_and(|it| Some(it) == hash(&store.state));
+            let state = if is_default { M::default() } else { M::from(old) };
+            Box::new(Encoded::<M>(InMemory::new(state)))
         };
         Self { conversion: Conversion { older: Build::of::<Old>, convert }, machine: PhantomData }
     }

@@ -11,6 +11,10 @@ use engine::ids::Term;
 use engine::state_machine::MachineName;
 use engine::state_machine::unstable::{Checkpointing, Detached};
 use engine::time::Micros;
+use std::sync::Arc;
+
+/// How long after a failed trial of a migration the next begins. Commands may have repaired the state meanwhile.
+const TRIAL_RETRY_DELAY: Micros = Micros::from_secs(30);
 
 impl Hosted {
     /// Any type from the agreed version on may be the one that runs the request, so each has to permit it.
@@ -56,6 +60,23 @@ impl Detached<DeferredReply> for Hosted {
 
     fn is_migratable(&self) -> bool {
         self.build.hooks.is_none()
+    }
+
+    fn can_migrate(&mut self, version: u8, now: Micros) -> Option<bool> {
+        if self.build.at(version).version_min <= self.state_version {
+            return Some(true);
+        }
+        match self.trial.as_ref().map(|(begun_at, result)| (now.since(*begun_at), result.get())) {
+            Some((_, None)) => None,
+            Some((_, Some(true))) => self.trial.take().map(|_| true),
+            Some((age, Some(false))) if age < TRIAL_RETRY_DELAY => Some(false),
+            Some((_, Some(false))) | None => {
+                let (_, result) = self.trial.insert((now, Arc::default()));
+                let job = Job::TryMigration(result.clone());
+                self.push_read(job);
+                None
+            }
+        }
     }
 
     fn unwatch(&mut self, key: u64) {
@@ -118,7 +139,9 @@ impl Detached<DeferredReply> for Hosted {
     fn snapshot_error(&self) -> Option<String> {
         match &self.link.exchange().capture.end {
             Some(Captured::Unrestorable(error)) => Some(error.clone()),
-            _ => None,
+            _ => self.is_snapshot_ahead.then(|| {
+                "the members do not yet agree on the first version of this build".to_owned()
+            }),
         }
     }
 

@@ -63,6 +63,7 @@ pub(crate) struct Exchange {
     /// The machine's next deadline, as of the last batch.
     pub(crate) deadline: Option<Hlc>,
     pub(crate) failure: Option<String>,
+    pub(crate) has_newer_snapshot: bool,
     pub(super) state_bytes: Option<u64>,
     pub(super) enforces_quota: bool,
     /// The size of the replies to queries since the loop's last turn, and whether the worker waits for the next.

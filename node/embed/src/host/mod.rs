@@ -37,7 +37,7 @@ use engine::time::Micros;
 use link::{Batch, Exchange, Link};
 use reply::DeferredReply;
 use std::cell::{Cell, RefCell};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use worker::{Job, Worker};
 
 /// What a job is taken to weigh besides its bytes.
@@ -88,6 +88,10 @@ pub(crate) struct Hosted {
     state_version: u8,
     /// The last entry that has begun since the state was opened or restored.
     last_entry: Option<LogIndex>,
+    /// On a leader: when the last trial of a migration began, and whether it has succeeded.
+    trial: Option<(Micros, Arc<OnceLock<bool>>)>,
+    /// Whether the state was [ahead](Self::is_state_ahead) when the last snapshot began. An older build could not read it.
+    is_snapshot_ahead: bool,
     /// As of this turn.
     state_bytes: Option<u64>,
     enforces_quota: bool,
@@ -118,6 +122,8 @@ impl Hosted {
             has_new_version: false,
             state_version: build.oldest_version(),
             last_entry: None,
+            trial: None,
+            is_snapshot_ahead: false,
             state_bytes: None,
             enforces_quota: false,
             level: LEVEL_MIN,
@@ -246,6 +252,7 @@ impl StateMachine for Hosted {
             self.refuse_older("the store", to);
         }
         self.state_version = from.max(to);
+        self.trial.take_if(|_| to > from);
         self.has_new_version |= self.context.version != agreement.machine_version;
         (self.context.version, self.context.state_bytes_max, self.level) =
             (agreement.machine_version, agreement.state.bytes_max, agreement.level);
@@ -339,6 +346,7 @@ impl StateMachine for Hosted {
 
     fn begin_snapshot(&mut self) {
         let number = self.link.exchange().capture.reset();
+        self.is_snapshot_ahead = self.is_state_ahead();
         self.push_read(Job::Snapshot(number, self.state_version));
     }
 
@@ -374,6 +382,7 @@ impl StateMachine for Hosted {
             (RestoreStage::Finishing, _) => RestoreProgress::Paused,
             (_, None) => RestoreProgress::NeedsBytes,
             (RestoreStage::Version, Some((&version, _))) if version > self.build.version => {
+                self.link.exchange().has_newer_snapshot = true;
                 return Err(RestoreError::Version { version });
             }
             (RestoreStage::Version, Some((&version, rest))) => {

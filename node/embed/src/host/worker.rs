@@ -15,7 +15,7 @@ use engine::hlc::Hlc;
 use engine::ids::LogIndex;
 use std::any::Any;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// A store commits after restoring this many bytes, so that its transaction stays small.
 const RESTORED_BYTES_PER_CHECKPOINT: usize = 16 * 1024 * 1024;
@@ -43,6 +43,8 @@ pub(crate) enum Job {
     Command(CommandContext, Range<usize>, Arc<Slot>),
     /// To this version, from the one before.
     Migrate(LogIndex, u8),
+    /// Converts a copy of the state, and tells whether that works.
+    TryMigration(Arc<OnceLock<bool>>),
     Query(Vec<u8>, Arc<Slot>),
     Watch(u64, Vec<u8>),
     Unwatch(u64),
@@ -89,7 +91,7 @@ pub(crate) struct Worker {
     pub(super) answered_bytes: usize,
     pub(super) followers: Vec<Box<dyn Follower>>,
     /// While an older type runs: the state as the newest, from a local read until the next entry.
-    converted: Option<Box<dyn Backend>>,
+    converted: Option<Result<Box<dyn Backend>, LocalError>>,
 }
 
 impl Worker {
@@ -151,6 +153,7 @@ impl Worker {
                     self.followers.retain_mut(|it| it.on_replaced(LocalError::Migrated));
                 }
             }
+            Job::TryMigration(result) => _ = result.set(self.newest_store().is_ok()),
             Job::Query(query, slot) => {
                 // A query changes nothing, so a panic concerns its caller alone.
                 let reply = catch(|| self.backend.query(&query))
@@ -205,12 +208,17 @@ impl Worker {
         if self.converted.is_none() {
             // The node goes on, since it can still be rolled back.
             let copy = catch(|| self.backend.converted_copy()).unwrap_or_else(|it| Err(it.into()));
-            self.converted = copy.map_err(|error| {
-                tracing::error!("the migration of the state machine would fail: {error}");
-                LocalError::Unconvertible
-            })?;
+            self.converted = copy.transpose().map(|copy| {
+                copy.map_err(|error| {
+                    tracing::error!(
+                        "the migration fails on the present state, so the members keep the old version: {error}"
+                    );
+                    LocalError::Unconvertible
+                })
+            });
         }
-        Ok(self.converted.as_ref().unwrap_or(&self.backend).store())
+        let backend = self.converted.as_ref().map_or(Ok(&self.backend), |it| it.as_ref());
+        backend.map(|it| it.store()).map_err(|error| *error)
     }
 
     fn clear(&mut self, version: u8) -> Result<(), StoreError> {

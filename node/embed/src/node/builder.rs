@@ -202,7 +202,11 @@ async fn start(settings: Settings, build: Build) -> Started {
         node.lifecycle.monitor.phase().wait_for(|it| (it != Phase::Opening).then_some(it)).await;
     if phase == Phase::Stopped {
         let error = node.lifecycle.take_result().await.expect_err("nobody has stopped it");
-        let failure = node.link.exchange().failure.take().or_else(|| newer_version(&error, build));
+        let mut exchange = node.link.exchange();
+        // The engine's own formats have versions too.
+        let is_machine = exchange.has_newer_snapshot || build.keeps_state;
+        let failure =
+            exchange.failure.take().or(newer_version(&error, build).filter(|_| is_machine));
         return Err(failure.map_or(error.into(), StartError::Machine));
     }
     let (address, client) = (endpoint.addresses[0].clone(), endpoint.client(build.machine_name())?);

@@ -321,6 +321,10 @@ impl<M: Simulated> Backend for Probe<M> {
         self.backend.store()
     }
 
+    fn converted_copy(&self) -> Result<Option<Box<dyn Backend>>, StoreError> {
+        self.backend.converted_copy()
+    }
+
     fn store_mut(&mut self) -> &mut dyn Any {
         self.backend.store_mut()
     }

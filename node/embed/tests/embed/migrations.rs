@@ -19,13 +19,9 @@ async fn has_metric<M: Replicable>(node: &Node<M>, line: &str) -> bool {
     node.monitor().metrics().await.is_ok_and(|page| page.lines().any(|it| it == line))
 }
 
-/// Waits until the node needs no old code. An idle node takes its second snapshot after the next entry.
-async fn is_migrated<M: Replicable>(node: &Node<M>, command: impl Fn() -> M::Command) {
-    until("it is migrated", async || {
-        node.command(command()).await.unwrap();
-        has_metric(node, "posthaste_is_migrating 0").await
-    })
-    .await;
+async fn is_migrated<M: Replicable>(node: &Node<M>) {
+    until("it needs no old code", async || has_metric(node, "posthaste_is_migrating 0").await)
+        .await;
 }
 
 /// Why the build `M` does not run on the directory of node 1.
@@ -78,7 +74,7 @@ async fn old_code_can_be_deleted_when_the_metric_says_so_and_not_before() {
     assert!(refusal.contains("the snapshot is of version 1"), "{refusal}");
 
     let third = hosts.start::<Counting>(1, 1).await;
-    is_migrated(&third, || deposit(0)).await;
+    is_migrated(&third).await;
     third.stop().await.unwrap();
     let refusal = refusal_of::<v1::Ledger>(&hosts).await;
     assert!(refusal.contains("version 3 of the state machine, and this build has version 1"));
@@ -92,7 +88,7 @@ async fn old_code_can_be_deleted_when_the_metric_says_so_and_not_before() {
 
     let restored = replicate::<Counting>(hosts.data(3)).restoring(&hosts.addresses[2], &backup);
     let restored = restored.start().await.unwrap();
-    is_migrated(&restored, || deposit(0)).await;
+    is_migrated(&restored).await;
     assert_eq!(restored.query(v2::Query::Highest).await, Ok(7));
 }
 
@@ -120,7 +116,7 @@ async fn a_store_is_migrated_once_through_restarts_and_a_restore() {
     let backup = hosts.home.path().join("backup");
     for _ in 0..2 {
         let third = hosts.start::<OnDisk<Logging<3>>>(1, 1).await;
-        is_migrated(&third, put).await;
+        is_migrated(&third).await;
         assert_eq!(third.query(MIGRATIONS.into()).await.unwrap().as_deref(), Some("23"));
         third.stop().await.unwrap();
     }
@@ -128,8 +124,118 @@ async fn a_store_is_migrated_once_through_restarts_and_a_restore() {
     lean.backup(&backup).await.unwrap();
     let restored = replicate::<OnDisk<Logging<4>>>(hosts.data(2));
     let restored = restored.restoring(&hosts.addresses[1], &backup).start().await.unwrap();
-    is_migrated(&restored, put).await;
+    is_migrated(&restored).await;
     assert_eq!(restored.query(MIGRATIONS.into()).await.unwrap().as_deref(), Some("234"));
+}
+
+#[tokio::test]
+async fn the_fallback_snapshot_is_migrated_too_also_after_a_restart() {
+    let hosts = Hosts::new();
+    let first = hosts.start::<v1::Ledger>(1, 1).await;
+    for name in ["one", "two"] {
+        first.command(deposit(7)).await.unwrap();
+        first.backup(hosts.home.path().join(name)).await.unwrap();
+    }
+    first.stop().await.unwrap();
+    let third = hosts.start::<Counting>(1, 1).await;
+    third.backup(hosts.home.path().join("three")).await.unwrap();
+    drop(third);
+    let third = hosts.start::<Counting>(1, 1).await;
+    is_migrated(&third).await;
+    third.stop().await.unwrap();
+
+    let files = std::fs::read_dir(hosts.data(1)).unwrap().map(|it| it.unwrap().path());
+    let newest = files.filter(|it| it.extension().is_some_and(|it| it == "snap")).max().unwrap();
+    let mut bytes = std::fs::read(&newest).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    std::fs::write(newest, bytes).unwrap();
+    assert_eq!(hosts.start::<Counting<false>>(1, 1).await.query(v2::Query::Highest).await, Ok(14));
+}
+
+/// Version 2 has a fee, which `From` takes from the node's thread if `IS_FAULTY`.
+#[derive(Serialize, Deserialize)]
+struct Fee<const IS_FAULTY: bool>(String);
+
+impl<const IS_FAULTY: bool> Default for Fee<IS_FAULTY> {
+    fn default() -> Self {
+        Self("5".into())
+    }
+}
+
+impl<const IS_FAULTY: bool> From<v1::Ledger> for Fee<IS_FAULTY> {
+    fn from(_: v1::Ledger) -> Self {
+        Self(if IS_FAULTY { format!("{:?}", std::thread::current().id()) } else { "0".into() })
+    }
+}
+
+impl<const IS_FAULTY: bool> Machine for Fee<IS_FAULTY> {
+    const NAME: &str = "ledger";
+    const VERSION: u8 = 2;
+    const VERSION_MIN: u8 = 2;
+    const MIGRATION: Option<Migration<Self>> = Some(Migration::from_older::<v1::Ledger>());
+    type Command = ();
+    type Query = ();
+    type Reply = String;
+
+    fn apply(&mut self, _: CommandContext, (): ()) -> String {
+        self.0.clone()
+    }
+
+    fn query(&self, (): ()) -> String {
+        self.0.clone()
+    }
+}
+
+#[tokio::test]
+async fn a_new_cluster_begins_with_the_default_of_the_newest_type() {
+    let hosts = Hosts::new();
+    assert_eq!(hosts.start::<Fee<false>>(1, 1).await.command(()).await.unwrap(), "5");
+}
+
+#[tokio::test]
+async fn a_migration_that_makes_the_states_differ_can_be_repeated_by_a_corrected_build() {
+    let hosts = Hosts::new();
+    let first = hosts.three::<v1::Ledger>().await;
+    first[0].command(deposit(7)).await.unwrap();
+    drop(first);
+    let faulty = hosts.three::<Fee<true>>().await;
+    for node in &faulty {
+        until("it is disputed", async || has_metric(node, "posthaste_is_state_disputed 1").await)
+            .await;
+        assert!(has_metric(node, "posthaste_is_migrating 1").await);
+    }
+    drop(faulty);
+    for node in hosts.three::<Fee<false>>().await.iter() {
+        assert_eq!(node.read_linearizable(|it| it.0.clone()).await.unwrap(), "0");
+    }
+}
+
+#[tokio::test]
+async fn a_migration_that_panics_is_not_begun_and_can_be_rolled_back() {
+    let hosts = Hosts::new();
+    let first = hosts.start::<v1::Ledger>(1, 1).await;
+    first.command(deposit(7)).await.unwrap();
+    drop(first);
+    let second = hosts.start::<Unrelated>(1, 1).await;
+    let old = Handle::<v1::Ledger>::new(second.client().clone()).unwrap();
+    assert!(second.command(()).await.unwrap_err().has_no_effect());
+    assert_eq!(old.query(v1::Query::Balance("a".into())).await, Ok(7));
+    assert!(has_metric(&second, "posthaste_machine_version 1").await);
+    drop(second);
+    assert_eq!(hosts.start::<v1::Ledger>(1, 1).await.command(deposit(1)).await, Ok(8));
+}
+
+#[tokio::test]
+async fn a_build_without_old_code_writes_no_snapshot_before_its_version_is_agreed() {
+    let hosts = Hosts::new();
+    let (lean, _old) =
+        (hosts.start::<Counting<false>>(1, 2).await, hosts.start::<v1::Ledger>(2, 2).await);
+    all_have_met(&lean).await;
+    let backup = lean.client().admin().backup(lean.id(), |_| Ok(()), drop).await;
+    let error = backup.unwrap_err().to_string();
+    assert!(error.contains("do not yet agree"), "{error}");
+    lean.stop().await.unwrap();
+    assert_eq!(hosts.start::<v1::Ledger>(1, 2).await.command(deposit(1)).await, Ok(1));
 }
 
 /// Version 2 has other commands and queries, permits all of them, and cannot convert a state with an account.

@@ -124,8 +124,13 @@ async fn members_without_a_majority_for_any_state_are_not_ready() {
         until("it says so", async || why().await.is_some_and(|it| it.contains("no majority")))
             .await;
     }
-    nodes[0].command(4).await.unwrap();
-    until("they agree again", async || nodes[0].monitor().readiness().await.is_ok()).await;
+    crate::hosts::transfer_to(&nodes[0]).await;
+    let steps = nodes[1..].iter().map(|it| raft::Step::Remove(it.id())).collect();
+    let removal = raft::ChangeRequest::Change(raft::Change { steps, ..raft::Change::default() });
+    nodes[0].client().admin().change_membership(removal).await.unwrap();
+    until("the one that is left is ready", async || nodes[0].monitor().readiness().await.is_ok())
+        .await;
+    assert_eq!(nodes[0].query(()).await, Ok(1));
 }
 
 #[tokio::test]
