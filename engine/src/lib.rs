@@ -6,6 +6,7 @@
 //! | modules | job |
 //! |---|---|
 //! | [`raft`] | consensus |
+//! | [`bare`] | consensus alone, for your own storage, transport and loop |
 //! | [`storage`], [`record`] | the log, snapshots and backups |
 //! | [`session`] | deduplication of retried commands |
 //! | [`hlc`], [`timekeeping`] | the hybrid clock, and its error bounds |
@@ -17,12 +18,13 @@
 #![doc(test(attr(deny(warnings))))]
 
 extern crate alloc;
-#[cfg(test)]
+#[cfg(any(test, feature = "kit"))]
 extern crate std;
 
 pub mod access;
 pub mod agreement;
 pub mod api;
+pub mod bare;
 pub mod encoding;
 pub mod engine;
 pub mod hlc;
@@ -41,3 +43,9 @@ pub mod storage;
 pub mod time;
 pub mod timekeeping;
 pub mod wire;
+
+/// Compiles the loop in the guide to the bare core as a doctest.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/guide/raft-core.md")]
+#[doc(test(attr(allow(dead_code))))]
+struct RaftCoreGuideDoctests;

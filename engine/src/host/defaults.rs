@@ -8,7 +8,7 @@ use crate::storage::Identity;
 use crate::time::{Micros, Now};
 use alloc::format;
 
-/// The cluster id in every identity that [`founder`] returns.
+/// The cluster id in every identity that [`founder`] returns. A real cluster needs its own: see [`ClusterId::mint`].
 pub const CLUSTER: ClusterId = ClusterId([7; 16]);
 /// The id of the only Raft group in [`CLUSTER`].
 pub const GROUP: GroupId = GroupId(0);
@@ -23,7 +23,8 @@ pub fn founder(node: u64, founders: u64) -> Identity {
     Identity::founder(CLUSTER, GROUP, NodeId(node), members.collect())
 }
 
-/// A configuration with the default timeouts and no read leases. The seed is the node's number.
+/// A configuration with the default timeouts and no read leases. The seed is the node's number, so a real node
+/// must replace it at every start.
 #[must_use]
 pub fn config(identity: &Identity, limits: &Limits) -> Config {
     Config {

@@ -219,6 +219,14 @@ impl Log {
         }
     }
 
+    /// Caches the last entries of a recovered log.
+    pub(super) fn fill_cache(&mut self, records: Vec<Record>) {
+        assert!(self.cache.is_empty());
+        assert!(records.last().is_none_or(|last| last.index() == self.last_index));
+        self.cache_bytes = records.iter().map(|record| record.bytes().len()).sum();
+        self.cache = records.into();
+    }
+
     pub(super) fn cache_first(&self) -> LogIndex {
         LogIndex(self.last_index.0 + 1 - self.cache.len() as u64)
     }

@@ -5,6 +5,8 @@
 //! actions go out as [`Output`]. Every output is safe to perform at once: a message that depends on a write is withheld
 //! here until the write is durable.
 //!
+//! To drive Raft yourself, use [`bare`](crate::bare), which wraps it.
+//!
 //! Read `role` for the states, then `election`, `follower` with `install`, and `leader` with `replicate`, `reads`,
 //! `reconfigure` and `transfer`; `log`, `membership_history`, `progress` and `quorum` are their bookkeeping.
 //! `promises` has what a member must never forget, and what waits for the disk. `timeout` and `liveness` fit the
@@ -104,7 +106,7 @@ pub struct Settings {
     pub lease_drift_ppm: Option<u32>,
     /// Bounds of windows and messages.
     pub limits: Limits,
-    /// The only source of randomness.
+    /// The only source of randomness. It must differ at every start, or a delayed response may confirm a stale read.
     pub seed: u64,
 }
 

@@ -63,7 +63,8 @@ pub enum Output {
         /// The size of its state, in bytes.
         bytes: u64,
     },
-    /// The leader's snapshot has arrived: save it, and restore the state from it.
+    /// The leader's snapshot has arrived: restore the state from it, and save it atomically with the next [`Persist`], which
+    /// resets the log.
     Install(Box<Snapshot>),
     /// The leadership transfer failed; this member remains leader.
     TransferEnded(TransferError),

@@ -168,6 +168,11 @@ impl Raft {
         self.are_reads_stalled = are_stalled;
     }
 
+    /// Before the first input: caches the last entries of the recovered log.
+    pub(crate) fn fill_cache(&mut self, records: Vec<Record>) {
+        self.log.fill_cache(records);
+    }
+
     /// Evicts durable entries while the cache exceeds its size limit.
     pub fn trim_cache(&mut self) {
         self.log.trim_cache(self.settings.limits.log_cache_bytes_max);
