@@ -61,7 +61,7 @@ pub struct Core {
     read_count: usize,
     /// The term in which this member leads.
     led_term: Option<Term>,
-    /// When Raft needs its next turn; zero after an input.
+    /// When Raft needs its next turn; zero after an input that calls for one.
     turn_at: Micros,
     /// Whether the last call was a poll that found nothing to do.
     is_idle: bool,
@@ -182,8 +182,8 @@ impl Core {
             if let Some(entry) = self.raft.conflicting_entry() {
                 self.stopped.get_or_insert(Stopped::Conflict { leader: from, index: entry.index });
             }
-            self.wake();
             self.take_outputs(now);
+            self.wake_if(!self.raft.is_steady_leader());
         }
         Ok(())
     }
@@ -196,12 +196,9 @@ impl Core {
     pub fn synced(&mut self, now: Micros, write: Write) {
         let io = self.journal.on_synced(write);
         self.raft.on_persisted(io, now, &mut self.outputs);
-        self.is_idle = false;
-        // A follower only acknowledges, which takes no turn.
-        if self.raft.role() != RoleName::Follower {
-            self.wake();
-        }
         self.take_outputs(now);
+        // A follower only acknowledges, which takes no turn.
+        self.wake_if(self.raft.role() != RoleName::Follower && !self.raft.is_steady_leader());
     }
 
     /// Asks for an [`Action::Snapshot`] as soon as the state is newer than the last snapshot.
@@ -235,6 +232,9 @@ impl Core {
     /// This member must stop. Every later poll returns the same error.
     #[inline]
     pub fn poll(&mut self, now: Micros) -> Result<Option<Action<'_>>, Stopped> {
+        if self.is_idle && now < self.turn_at {
+            return Ok(None);
+        }
         self.is_idle = false;
         if self.turn_at <= now && self.journal.has_started() {
             self.turn(now);
@@ -306,7 +306,16 @@ impl Core {
 
     #[inline]
     fn wake(&mut self) {
-        (self.turn_at, self.is_idle) = (Micros::ZERO, false);
+        self.wake_if(true);
+    }
+
+    /// After an input: the next poll has work, and begins with a turn if that is needed.
+    #[inline]
+    fn wake_if(&mut self, needs_turn: bool) {
+        self.is_idle = false;
+        if needs_turn {
+            self.turn_at = Micros::ZERO;
+        }
     }
 
     #[inline]

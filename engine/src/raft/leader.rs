@@ -62,6 +62,15 @@ impl Raft {
         self.log.append(record);
     }
 
+    /// Whether this member leads, and a turn would do nothing before its next heartbeat.
+    #[inline]
+    pub(crate) fn is_steady_leader(&self) -> bool {
+        matches!(&self.role, Role::Leader(role) if role.reads.waiting.is_empty() && role.transfer.is_none())
+            && !self.log.has_unissued()
+            && !self.log.memberships().is_unsettled()
+            && self.membership().is_voter(self.settings.node)
+    }
+
     /// A leader's turn.
     pub(super) fn lead(&mut self, now: Micros, out: &mut Vec<Output>) {
         self.follow_membership(now);

@@ -19,6 +19,28 @@ fn commands_between_two_polls_share_an_entry_and_a_write() {
 }
 
 #[test]
+fn no_request_waits_for_a_heartbeat() {
+    let mut group = Group::new(3);
+    let now = group.now;
+    let settle = |group: &mut Group, node| {
+        let mut sent = group.at(node).poll(now);
+        while !sent.is_empty() {
+            sent = sent.into_iter().flat_map(|message| group.deliver(message)).collect();
+        }
+    };
+    group.at(2).core.read(Token(0)).expect("there is room");
+    settle(&mut group, 2);
+    assert_eq!(group.at(2).reads.len(), 1);
+    group.at(1).core.propose(Token(1), b"a").expect("it leads");
+    group.at(1).core.transfer(now, Some(NodeId(2))).expect("it leads");
+    settle(&mut group, 1);
+    assert_eq!((group.leader(), group.at(1).applied.len()), (2, 1));
+    group.at(2).core.change_members(now, &[MemberChange::Remove(NodeId(2))]).expect("it leads");
+    settle(&mut group, 2);
+    assert_ne!(group.leader(), 2);
+}
+
+#[test]
 fn the_largest_commands_fit_in_messages_and_further_ones_are_refused() {
     let (mut group, command) = (Group::new(2), vec![1; 16 << 20]);
     let (now, leader) = (group.now, group.at(1));
