@@ -209,6 +209,8 @@ step_console() { PROGRAMS=$programs bash tests/console/run; }
 
 step_playground() { SIM=$programs/sim tests/playground/run; }
 
+step_raft-core() { .ci/checks/raft-core; }
+
 step_alerts() { CI=true POSTHASTE_PROGRAMS=$programs bash tests/monitoring/run; }
 
 # Each real test with the setting that the gate did not give it.
