@@ -72,6 +72,27 @@ fn the_formats_are_pinned() {
 }
 
 #[test]
+fn a_vote_survives_a_restart() {
+    let open = |node| Member::open(config(node, 3), Vec::new(), Micros::ZERO);
+    let mut group = Group { members: (1..=3).map(open).collect(), now: Micros::ZERO };
+    group.run(1);
+    group.now = Micros::from_secs(1);
+    // Nodes 1 and 2 reach only node 3, and both win its pre-vote.
+    let requests = [1, 2].map(|node| {
+        let request = group.at(node).poll(Micros::from_secs(1)).pop().expect("one for node 3");
+        let grant = group.deliver(request).remove(0);
+        group.deliver(grant).pop().expect("one for node 3")
+    });
+    for request in requests {
+        let response = group.deliver(request).remove(0);
+        group.deliver(response);
+        group.restart(3, usize::MAX);
+        group.at(3).poll(Micros::from_secs(1));
+    }
+    assert_eq!([1, 2].map(|node| group.at(node).core.status().is_leader), [true, false]);
+}
+
+#[test]
 fn a_response_to_an_earlier_incarnation_confirms_no_read() {
     let mut group = Group::new(3);
     group.restart(3, usize::MAX);
@@ -139,12 +160,14 @@ fn the_leaders_snapshot_and_the_end_of_a_conflicting_log_are_one_write() {
 
 #[test]
 fn a_member_that_has_lost_an_acknowledged_entry_stops() {
-    let mut group = Group::new(3);
-    let kept = group.at(3).writes.len();
-    group.commit(b"a");
-    group.restart(3, kept);
-    group.run(2_000);
-    assert!(matches!(group.at(3).stopped, Some(Stopped::Forgotten { .. })));
+    for is_emptied in [false, true] {
+        let mut group = Group::new(3);
+        let kept = if is_emptied { 0 } else { group.at(3).writes.len() };
+        group.commit(b"a");
+        group.restart(3, kept);
+        group.run(2_000);
+        assert!(matches!(group.at(3).stopped, Some(Stopped::Forgotten { .. })));
+    }
 }
 
 #[test]
