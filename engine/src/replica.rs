@@ -727,6 +727,12 @@ impl<S: StateMachine> Replica<S> {
         self.engine.is_migrating()
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn member_holding_back_machine(&self, now: Micros) -> Option<NodeId> {
+        self.engine.member_holding_back_machine(now)
+    }
+
     /// The term of an entry, if it is in the log.
     #[must_use]
     pub fn term_at(&self, index: LogIndex) -> Option<Term> {

@@ -176,12 +176,7 @@ impl<S: StateMachine> Engine<S> {
         if agreed.level < LEVEL_MACHINE_VERSIONS || has_failed || !self.may_append_control_entry() {
             return;
         }
-        let members = self.raft.membership().members().iter().map(|member| member.node);
-        let others = members.chain(self.raft.followed()).filter(|node| *node != self.raft.node());
-        let versions = others.map(|node| match self.agreeing.machine_versions.get(&node) {
-            Some(version) if self.raft.is_near(node, now.monotonic) => *version,
-            _ => agreed.machine_version,
-        });
+        let versions = self.machine_versions_of_others(now.monotonic).map(|(_, version)| version);
         let machine_version = versions.fold(self.machine.version(), u8::min);
         if machine_version <= agreed.machine_version {
             return;
@@ -198,6 +193,25 @@ impl<S: StateMachine> Engine<S> {
                 self.agreeing.migration = self.raft.last_index();
             }
         }
+    }
+
+    /// One that is unreachable may return with the agreed version.
+    fn machine_versions_of_others(&self, now: Micros) -> impl Iterator<Item = (NodeId, u8)> {
+        let members = self.raft.membership().members().iter().map(|member| member.node);
+        let others = members.chain(self.raft.followed()).filter(|node| *node != self.raft.node());
+        others.map(move |node| match self.agreeing.machine_versions.get(&node) {
+            Some(version) if self.raft.is_near(node, now) => (node, *version),
+            _ => (node, self.agreeing.agreed.machine_version),
+        })
+    }
+
+    /// On a leader whose machine is newer than the agreed version: a member that keeps that from rising.
+    pub(crate) fn member_holding_back_machine(&self, now: Micros) -> Option<NodeId> {
+        let agreed = self.agreeing.agreed.machine_version;
+        if self.machine.version() <= agreed || !self.raft.is_leader() {
+            return None;
+        }
+        self.machine_versions_of_others(now).find(|it| it.1 <= agreed).map(|(node, _)| node)
     }
 
     /// Whether a command would be checked by one version of the machine, and applied by the next.

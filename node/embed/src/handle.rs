@@ -4,6 +4,7 @@ use crate::codec::{self, TypedReply, opaque::Opaque};
 use crate::disk::DiskMachine;
 use crate::error::{Error, Refusal};
 use crate::machine::Data;
+use crate::migration;
 use crate::replicable::Replicable;
 use bytes::Bytes;
 use client::{Client, MachineName, ReadFrom, Unknown};
@@ -60,7 +61,7 @@ impl<M: Replicable> Handle<M> {
     /// # Errors
     /// See [`Error`]: [`has_no_effect`](Error::has_no_effect) tells whether it can be repeated.
     pub async fn command(&self, command: M::Command) -> Result<M::Reply, Error> {
-        let bytes = codec::encode_command(M::Store::version_of(&command), &command)?;
+        let bytes = migration::encode_command::<M>(&command)?;
         self.encoded_command(bytes.into()).await
     }
 

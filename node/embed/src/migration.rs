@@ -1,10 +1,14 @@
 //! How a machine takes over from the type of an earlier version. Next: `host::migrating`, which runs both in turn.
 
-use crate::codec::fingerprint::Fingerprint;
+use crate::codec::{self, fingerprint::Fingerprint};
+use crate::disk::DiskMachine;
+use crate::error::Error;
 use crate::host::Build;
 use crate::host::backend::{Backend, Encoded};
 use crate::machine::Machine;
-use crate::replicable::InMemory;
+use crate::replicable::{InMemory, Replicable};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::any::Any;
 use std::marker::PhantomData;
 use std::mem::take;
@@ -24,6 +28,8 @@ pub struct Migration<M> {
 #[derive(Clone, Copy, Debug)]
 pub struct Conversion {
     pub(crate) older: fn() -> Build,
+    /// The first version whose type keeps all of an encoded command.
+    first_version: fn(&[u8]) -> u8,
     /// Takes the state out of the older type's store.
     pub(crate) convert: fn(&mut dyn Any) -> Box<dyn Backend>,
 }
@@ -50,6 +56,31 @@ impl<M: Machine> Migration<M> {
             let state = if is_default { M::default() } else { M::from(old) };
             Box::new(Encoded::<M>(InMemory::new(state)))
         };
-        Self { conversion: Conversion { older: Build::of::<Old>, convert }, machine: PhantomData }
+        let first_version = |command: &[u8]| match is_kept::<Old::Command, M::Command>(command) {
+            true => Old::CONVERSION.map_or(1, |it| (it.first_version)(command)),
+            false => M::VERSION_MIN,
+        };
+        let conversion = Conversion { older: Build::of::<Old>, first_version, convert };
+        Self { conversion, machine: PhantomData }
     }
+}
+
+/// Whether an encoded command means the same as `New` after it has passed through `Old`.
+fn is_kept<Old, New>(command: &[u8]) -> bool
+where
+    Old: Serialize + DeserializeOwned,
+    New: Serialize + DeserializeOwned,
+{
+    let hash = |it: New| Fingerprint::of(&it).ok().map(|it| it.hash);
+    let passed =
+        codec::decode_command::<Old>(command).ok().and_then(|it| codec::transcode(&it).ok());
+    passed.and_then(hash) == codec::decode_command(command).ok().and_then(hash)
+}
+
+/// Encodes a command with the version that it needs. One that an older type would cut short needs the migration, whatever
+/// `version_of` says.
+pub(crate) fn encode_command<M: Replicable>(command: &M::Command) -> Result<Vec<u8>, Error> {
+    let mut bytes = codec::encode_command(M::Store::version_of(command), command)?;
+    bytes[0] = bytes[0].max(M::CONVERSION.map_or(0, |it| (it.first_version)(&bytes)));
+    Ok(bytes)
 }

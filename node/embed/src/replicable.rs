@@ -43,6 +43,9 @@ pub trait Replicable: 'static {
     fn in_memory(_: &Self::Store) -> Option<&dyn MemoryState> {
         None
     }
+    /// The snapshot that is restored next is of this version.
+    #[doc(hidden)]
+    fn expect_version(_: &mut Self::Store, _: u8) {}
     #[doc(hidden)]
     fn built_in_of(_: &mut Self::Store) -> Option<&mut dyn BuiltIn> {
         None
@@ -83,6 +86,10 @@ impl<M: Machine> Replicable for M {
         Some(store)
     }
 
+    fn expect_version(store: &mut InMemory<M>, version: u8) {
+        store.is_restoring_older = version < M::VERSION && M::BUILT_IN_HOOKS.is_none();
+    }
+
     fn built_in_of(store: &mut InMemory<M>) -> Option<&mut dyn BuiltIn> {
         store.state.built_in_mut()
     }
@@ -94,6 +101,7 @@ pub struct InMemory<M> {
     pub(crate) state: M,
     /// The snapshot that is being restored, so far.
     restored: Vec<u8>,
+    is_restoring_older: bool,
 }
 
 /// What can be done with a whole state at once.
@@ -106,7 +114,7 @@ pub trait MemoryState {
 
 impl<M: Machine> InMemory<M> {
     pub(crate) fn new(state: M) -> Self {
-        Self { state, restored: Vec::new() }
+        Self { state, restored: Vec::new(), is_restoring_older: false }
     }
 
     fn save(&self) -> Result<Vec<u8>, String> {
@@ -196,8 +204,17 @@ impl<M: Machine> DiskMachine for InMemory<M> {
     }
 
     fn finish_restore(&mut self) -> Result<(), StoreError> {
-        let state = Self::load(&std::mem::take(&mut self.restored));
-        self.state = state
+        let snapshot = std::mem::take(&mut self.restored);
+        // Only an older build may skip a field: one that a newer build has added, and does not use yet.
+        if let Some(field) =
+            self.is_restoring_older.then(|| codec::dropped_field::<M>(&snapshot)).flatten()
+        {
+            return Err(format!(
+                "the snapshot has the field `{field}`, which this build would drop; to rename or remove a field, use a migration"
+            )
+            .into());
+        }
+        self.state = Self::load(&snapshot)
             .map_err(|why| format!("the snapshot does not decode as this build's state: {why}"))?;
         Ok(())
     }

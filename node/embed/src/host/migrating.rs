@@ -54,7 +54,7 @@ impl Backend for Migrating {
 
     fn clear(&mut self, version: u8) -> Result<(), StoreError> {
         *self = Self::new(self.newest, version)?;
-        Ok(())
+        self.backend.clear(version)
     }
 
     fn advance(

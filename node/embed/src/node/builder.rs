@@ -201,17 +201,22 @@ async fn start(settings: Settings, build: Build) -> Started {
     let phase =
         node.lifecycle.monitor.phase().wait_for(|it| (it != Phase::Opening).then_some(it)).await;
     if phase == Phase::Stopped {
-        let error = node.lifecycle.take_result().await.expect_err("nobody has stopped it");
-        let mut exchange = node.link.exchange();
-        // The engine's own formats have versions too.
-        let is_machine = exchange.has_newer_snapshot || build.keeps_state;
-        let failure =
-            exchange.failure.take().or(newer_version(&error, build).filter(|_| is_machine));
-        return Err(failure.map_or(error.into(), StartError::Machine));
+        return Err(why_stopped(&node, build).await);
     }
     let (address, client) = (endpoint.addresses[0].clone(), endpoint.client(build.machine_name())?);
+    let has_failed = async || {
+        match build.hooks {
+            // A custom machine may fail in the replay of the log.
+            None => drop(node.lifecycle.ended().await),
+            Some(_) => std::future::pending().await,
+        }
+    };
     if phase != Phase::Bootstrapping
-        && timeout(SELF_CONNECT_TIMEOUT, connected(&client)).await.is_err()
+        && tokio::select! {
+            biased;
+            () = has_failed() => return Err(why_stopped(&node, build).await),
+            result = timeout(SELF_CONNECT_TIMEOUT, connected(&client)) => result.is_err(),
+        }
     {
         tracing::warn!(
             "node {} cannot be reached at its address {address}; if it has moved, start it with `address`",
@@ -226,6 +231,15 @@ async fn start(settings: Settings, build: Build) -> Started {
     }
     let declaring = declare_key_type(&client, node.lifecycle.id.clone(), (hooks.key_shape)()).await;
     Ok((node, client, declaring))
+}
+
+async fn why_stopped(node: &Launched, build: Build) -> StartError {
+    let error = node.lifecycle.take_result().await.expect_err("nobody has stopped it");
+    let mut exchange = node.link.exchange();
+    // The engine's own formats have versions too.
+    let is_machine = exchange.has_newer_snapshot || build.keeps_state;
+    let failure = exchange.failure.take().or(newer_version(&error, build).filter(|_| is_machine));
+    failure.map_or(error.into(), StartError::Machine)
 }
 
 /// Names both versions if a snapshot or a checkpoint is from a newer build.

@@ -129,10 +129,15 @@ impl<'c, M: Simulated> Reference<'c, M> {
             .map_err(|what| by_application(format!("leaves a state whose migration {what}")))?;
         let store = converted.as_ref().unwrap_or(&self.backend).store();
         let state = M::state(store.downcast_ref().expect("it is of the newest type"));
-        let when = if converted.is_some() { " once the state is migrated" } else { "" };
         for invariant in &self.checks.invariants {
             sim::sweep::catch_panic(|| invariant(state)).map_err(|panic| {
-                by_application(format!("breaks an invariant{when}, which {panic}"))
+                by_application(match converted.as_deref().map(describe_store::<M>) {
+                    Some(Ok(migrated)) => format!(
+                        "breaks an invariant once the state is migrated, which {panic}{}",
+                        side_by_side([("migrated", &migrated)])
+                    ),
+                    _ => format!("breaks an invariant, which {panic}"),
+                })
             })?;
         }
         Ok((reply, image))

@@ -238,6 +238,110 @@ async fn a_build_without_old_code_writes_no_snapshot_before_its_version_is_agree
     assert_eq!(hosts.start::<v1::Ledger>(1, 2).await.command(deposit(1)).await, Ok(1));
 }
 
+/// Version 2 renames a field without a migration, and would begin empty.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Renamed {
+    accounts: std::collections::BTreeMap<String, u32>,
+}
+
+impl Machine for Renamed {
+    const NAME: &str = "ledger";
+    const VERSION: u8 = 2;
+    type Command = ();
+    type Query = ();
+    type Reply = ();
+
+    fn apply(&mut self, _: CommandContext, (): ()) {}
+
+    fn query(&self, (): ()) {}
+}
+
+#[tokio::test]
+async fn a_build_that_would_drop_a_stored_field_does_not_start() {
+    let hosts = Hosts::new();
+    let first = hosts.start::<v1::Ledger>(1, 1).await;
+    first.command(deposit(7)).await.unwrap();
+    first.backup(hosts.home.path().join("backup")).await.unwrap();
+    first.stop().await.unwrap();
+    let error = replicate::<Renamed>(hosts.data(1)).start().await.unwrap_err().to_string();
+    assert!(error.contains("the field `balances`, which this build would drop"), "{error}");
+    assert_eq!(hosts.start::<v1::Ledger>(1, 1).await.command(deposit(1)).await, Ok(8));
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Plain(u32);
+
+#[derive(Serialize, Deserialize)]
+struct Add {
+    cents: u32,
+}
+
+impl Machine for Plain {
+    const NAME: &str = "sum";
+    type Command = Add;
+    type Query = ();
+    type Reply = u32;
+
+    fn apply(&mut self, _: CommandContext, Add { cents }: Add) -> u32 {
+        self.0 += cents;
+        self.0
+    }
+
+    fn query(&self, (): ()) -> u32 {
+        self.0
+    }
+}
+
+/// Version 2 adds a field to the command, and has no `version_of`.
+#[derive(Default, Serialize, Deserialize)]
+struct Generous(Plain);
+
+#[derive(Serialize, Deserialize)]
+struct AddWithBonus {
+    cents: u32,
+    #[serde(default)]
+    bonus: u32,
+}
+
+impl From<Plain> for Generous {
+    fn from(old: Plain) -> Self {
+        Self(old)
+    }
+}
+
+impl Machine for Generous {
+    const NAME: &str = "sum";
+    const VERSION: u8 = 2;
+    const VERSION_MIN: u8 = 2;
+    const MIGRATION: Option<Migration<Self>> = Some(Migration::from_older::<Plain>());
+    type Command = AddWithBonus;
+    type Query = ();
+    type Reply = u32;
+
+    fn apply(&mut self, at: CommandContext, AddWithBonus { cents, bonus }: AddWithBonus) -> u32 {
+        self.0.apply(at, Add { cents: cents + bonus })
+    }
+
+    fn query(&self, (): ()) -> u32 {
+        self.0.0
+    }
+}
+
+#[tokio::test]
+async fn a_command_that_the_old_type_would_cut_short_waits_for_the_migration() {
+    let hosts = Hosts::new();
+    let (new, old) = (hosts.start::<Generous>(1, 2).await, hosts.start::<Plain>(2, 2).await);
+    crate::hosts::transfer_to(&old).await;
+    assert_eq!(new.command(AddWithBonus { cents: 5, bonus: 0 }).await, Ok(5));
+    let refusal = Err(Refusal::Version { needed: 2, agreed: 1 }.into());
+    assert_eq!(new.command(AddWithBonus { cents: 5, bonus: 1 }).await, refusal);
+    old.stop().await.unwrap();
+    let _upgraded = hosts.start::<Generous>(2, 2).await;
+    until("they agree", async || has_metric(&new, "posthaste_machine_version 2").await).await;
+    assert_eq!(new.command(AddWithBonus { cents: 5, bonus: 1 }).await, Ok(11));
+}
+
 /// Version 2 has other commands and queries, permits all of them, and cannot convert a state with an account.
 #[derive(Default, Serialize, Deserialize)]
 struct Unrelated;

@@ -38,11 +38,13 @@ pub(super) struct LoggedClusterSettings {
     /// The settings that this node was started with.
     own: ReplicatedSettings,
     last: Option<Agreement>,
+    /// The member that was last named for holding back the machine's version.
+    holding_back: Option<NodeId>,
 }
 
 impl LoggedClusterSettings {
     pub(super) fn new(own: ReplicatedSettings) -> Self {
-        Self { own, last: None }
+        Self { own, last: None, holding_back: None }
     }
 }
 
@@ -51,6 +53,14 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     /// change.
     pub(super) fn sync_agreed_level_and_settings(&mut self) {
         let agreement = *self.replica.agreement();
+        let version = agreement.machine_version;
+        if let Some(node) = self.replica.member_holding_back_machine(self.now.monotonic)
+            && self.logged_agreement.holding_back.replace(node) != Some(node)
+        {
+            log::info!(
+                "the state machine stays at version {version} until node {node} is upgraded and reachable, or removed"
+            );
+        }
         if self.logged_agreement.last == Some(agreement) {
             return;
         }
@@ -59,6 +69,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         if before.is_some_and(|before| before.level != agreement.level) {
             let level = agreement.level;
             log::info!(level, "the cluster is now at feature level {level}");
+        }
+        if before.is_some_and(|before| before.machine_version != version) {
+            log::info!("the members now agree on version {version} of the state machine");
         }
         if agreement.level >= LEVEL_SERVED_MIN {
             for difference in
