@@ -348,6 +348,14 @@ step_peerbench() {
     POSTHASTED=$programs/posthasted must_test cargo test "${manifest[@]}" "${options[@]}"
 }
 
+# The comparison of consensus cores passes its lints, and in each of its rows the replicas agree.
+step_peer-cores() {
+    local manifest=(--manifest-path tests/peers/cores/Cargo.toml) options=(--locked --target-dir "$target/peer-cores")
+    cargo fmt "${manifest[@]}" --check
+    cargo clippy "${manifest[@]}" "${options[@]}" -- -D warnings
+    cargo run "${manifest[@]}" "${options[@]}" -- --quick
+}
+
 step_fuzz() { FUZZ_SEED=1 bash fuzz/smoke 10; }
 
 # ---- In no tier
