@@ -151,6 +151,9 @@ pub struct Token(pub u64);
 /// before the first of them.
 #[inline]
 pub fn term_in_runs(runs: &[(LogIndex, Term)], index: LogIndex) -> Term {
+    if let Some((_, term)) = runs.last().filter(|(first, _)| *first <= index) {
+        return *term;
+    }
     let after = runs.partition_point(|(first, _)| *first <= index);
     after.checked_sub(1).map_or(Term::ZERO, |run| runs[run].1)
 }

@@ -44,10 +44,14 @@ impl Disk for MemoryDisk {
                 return Err(DiskError { is_full: true, ..error("write", *file, "no space left") });
             }
             DiskOp::Write { file, offset, parts } => {
-                let (bytes, data) = (self.files.entry(*file).or_default(), parts.concat());
-                let range = *offset as usize..*offset as usize + data.len();
-                bytes.resize(bytes.len().max(range.end), 0);
-                bytes[range].copy_from_slice(&data);
+                let (bytes, mut at) = (self.files.entry(*file).or_default(), *offset as usize);
+                bytes.resize(bytes.len().max(at), 0);
+                for part in parts {
+                    let (within, beyond) = part.split_at(part.len().min(bytes.len() - at));
+                    bytes[at..at + within.len()].copy_from_slice(within);
+                    bytes.extend_from_slice(beyond);
+                    at += part.len();
+                }
             }
             DiskOp::Truncate { file, len } => {
                 let bytes = self.files.get_mut(file).ok_or_else(|| absent("truncate", *file))?;

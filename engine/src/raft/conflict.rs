@@ -64,9 +64,12 @@ impl Raft {
     /// [`agrees_in_time`](Self::agrees_in_time): those of its own term, or the last one after a restart.
     pub(super) fn doubts_term(&self, previous: LogPosition, last_new: LogIndex) -> bool {
         let is_probe = previous.index == last_new && last_new > self.log.base().index;
+        if !is_probe {
+            return false;
+        }
         let is_before_term =
             previous.term < self.term && self.log.term_at(self.commit_index) == Some(self.term);
-        is_probe && (is_before_term || self.is_end_unverified() && last_new < self.validated_index)
+        is_before_term || self.is_end_unverified() && last_new < self.validated_index
     }
 
     pub(super) fn agrees_with_snapshot(&mut self, meta: &SnapshotMeta) -> bool {

@@ -436,7 +436,7 @@ impl Raft {
                 // A member that cannot campaign needs the timer only to give up on its leader and its reads.
                 let has_hope = role.leader.is_some() || !role.reads.waiting.is_empty();
                 let needs_timer =
-                    self.may_campaign() || has_hope || self.uncertain_tail.needs_timer();
+                    has_hope || self.may_campaign() || self.uncertain_tail.needs_timer();
                 let election_at = if needs_timer { role.election_at } else { Micros::MAX };
                 let under_way = role.reads.under_way.as_ref();
                 under_way.map_or(election_at, |request| request.repeat_at.min(role.election_at))

@@ -79,7 +79,11 @@ impl Raft {
             let bytes_max = bounds::APPEND_BYTES_TARGET.get().min(limits.inflight_bytes_max);
             let run = self.log.cached_run(first, records_max, bytes_max);
             bounds::APPEND_RECORDS_MAX.note(run.len());
+            let is_rest = first.0 + run.len() as u64 > last_index.0;
             self.send_records(to, run, out);
+            if is_rest {
+                return;
+            }
         }
     }
 

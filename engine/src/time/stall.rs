@@ -98,9 +98,10 @@ pub(crate) struct DiskLatency {
 
 impl DiskLatency {
     pub(crate) fn record(&mut self, latency: Micros) {
-        self.samples.rotate_right(1);
-        self.samples[0] = Some(latency);
-        let usual = self.samples.into_iter().flatten().fold(LATENCY_MAX, Micros::min);
+        let [newer, older, _] = self.samples;
+        self.samples = [Some(latency), newer, older];
+        let usual =
+            self.samples.iter().fold(LATENCY_MAX, |least, it| least.min(it.unwrap_or(least)));
         self.allowance = Micros(usual.0 / LATENCY_STEP.0 * LATENCY_STEP.0 * ALLOWANCE_FACTOR);
     }
 
