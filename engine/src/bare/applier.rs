@@ -9,11 +9,14 @@ use crate::record::EntryKind;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use bytes::Bytes;
 
 #[derive(Debug)]
 pub(super) struct Applier {
     applied: LogIndex,
-    /// Where the next command begins in the payload of the entry after `applied`.
+    /// The payload of the entry after `applied`, if some of its commands have been taken. Otherwise it is stale.
+    payload: Bytes,
+    /// Where the next command begins in `payload`; otherwise 0.
     offset: usize,
     is_restore_due: bool,
     are_members_due: bool,
@@ -30,8 +33,8 @@ pub(super) struct Applier {
 
 pub(super) enum Next {
     Restore,
-    /// To be followed by [`Applier::take_command`].
-    Command,
+    /// To be followed by [`Applier::take_first_command`].
+    Entry,
     Members,
     Read(Token),
     Snapshot(Box<SnapshotMeta>),
@@ -42,6 +45,7 @@ impl Applier {
     pub(super) fn new(raft: &Raft, snapshot_log_bytes: u64, seed: u64) -> Self {
         Self {
             applied: raft.base().index,
+            payload: Bytes::new(),
             offset: 0,
             is_restore_due: raft.snapshot().is_some(),
             are_members_due: true,
@@ -72,11 +76,16 @@ impl Applier {
         self.wanted = self.wanted.max(Some(at_least));
     }
 
+    /// Whether the next step is [`take_later_command`](Self::take_later_command).
+    #[inline]
+    pub(super) fn is_within_entry(&self) -> bool {
+        self.offset > 0
+    }
+
+    /// The next step between two entries.
     #[inline]
     pub(super) fn next(&mut self, raft: &Raft) -> Next {
-        if self.offset > 0 {
-            return Next::Command;
-        }
+        assert!(!self.is_within_entry());
         if core::mem::take(&mut self.is_restore_due) {
             return Next::Restore;
         }
@@ -93,7 +102,7 @@ impl Applier {
             let record = raft.cached(self.applied.next()).expect("the whole log is in memory");
             self.log_bytes += record.bytes().len() as u64;
             if record.kind() == EntryKind::Commands {
-                return Next::Command;
+                return Next::Entry;
             }
             self.are_members_due = record.kind() == EntryKind::Membership;
             self.applied = self.applied.next();
@@ -106,18 +115,33 @@ impl Applier {
     }
 
     #[inline]
-    pub(super) fn take_command<'a>(&mut self, raft: &'a Raft) -> (LogIndex, &'a [u8]) {
+    pub(super) fn take_first_command<'a>(&mut self, raft: &'a Raft) -> (LogIndex, &'a [u8]) {
         let index = self.applied.next();
-        let payload = raft.cached(index).expect("the whole log is in memory").payload();
+        let record = raft.cached(index).expect("the whole log is in memory");
+        let payload = record.payload();
+        let (command, rest) = entry::split_command(payload).expect("checked on arrival");
+        if rest.is_empty() {
+            self.applied = index;
+        } else {
+            self.payload = record.bytes().slice_ref(payload);
+            self.offset = payload.len() - rest.len();
+        }
+        (index, command)
+    }
+
+    #[inline]
+    pub(super) fn take_later_command(&mut self) -> (LogIndex, &[u8]) {
+        let index = self.applied.next();
         let (command, rest) =
-            entry::split_command(&payload[self.offset..]).expect("entries are checked on arrival");
-        self.offset = payload.len() - rest.len();
+            entry::split_command(&self.payload[self.offset..]).expect("checked on arrival");
+        self.offset = self.payload.len() - rest.len();
         if rest.is_empty() {
             (self.applied, self.offset) = (index, 0);
         }
         (index, command)
     }
 
+    #[cold]
     fn next_snapshot(&mut self, raft: &Raft) -> Next {
         let (last, bytes) = raft.snapshot().map(|it| (it.last.index, it.bytes)).unwrap_or_default();
         // Thesis §5.1.2: snapshots then cost no more than the log does.

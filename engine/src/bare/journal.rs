@@ -18,6 +18,7 @@
 //!
 //! Next: `record` for the records.
 
+use super::action::Action;
 use super::entry;
 use super::error::OpenError;
 use super::message::Address;
@@ -26,12 +27,17 @@ use crate::ids::{LogIndex, LogPosition, NodeId, Term};
 use crate::limits::BATCH_BYTES_TARGET;
 use crate::raft::{HardState, IoId, Membership, Persist, Raft, Recovered, Snapshot, SnapshotMeta};
 use crate::record::{ChecksumSeed, EntryKind, Record};
+use crate::time::Micros;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::{Buf, Bytes};
+use core::cell::OnceCell;
 use core::fmt;
 use xxhash_rust::xxh3::xxh3_64;
 
 const HEADER_BYTES: usize = 64;
+/// Up to this size, copying a part of a write costs less than sharing it.
+const COPIED_BYTES_MAX: usize = 256;
 /// The tags, which include the format's version.
 const CHECKPOINT: u64 = u64::from_le_bytes(*b"PHRAFT1C");
 const APPEND: u64 = u64::from_le_bytes(*b"PHRAFT1A");
@@ -40,26 +46,93 @@ const APPEND: u64 = u64::from_le_bytes(*b"PHRAFT1A");
 /// write or sync, drop the core and open it again; never retry.
 #[must_use = "the core waits until this is passed to `Core::synced`"]
 pub struct Write {
-    bytes: Vec<u8>,
+    /// Boxed, because a write is moved several times.
+    parts: Box<Parts>,
+    /// The parts in one buffer, once that has been asked for.
+    joined: OnceCell<Box<[u8]>>,
     incarnation: u64,
-    is_checkpoint: bool,
+}
+
+/// The bytes of a write: `head`, which begins with room for the header, and then `shared`.
+#[derive(Debug)]
+struct Parts {
+    head: Vec<u8>,
+    shared: Vec<Bytes>,
+    body_bytes: usize,
+    body_sum: u64,
+}
+
+impl Parts {
+    fn new() -> Box<Self> {
+        let head = alloc::vec![0; HEADER_BYTES];
+        Box::new(Self { head, shared: Vec::new(), body_bytes: 0, body_sum: 0 })
+    }
+
+    #[inline]
+    fn clear(&mut self) {
+        self.head.truncate(HEADER_BYTES);
+        self.shared.clear();
+        (self.body_bytes, self.body_sum) = (0, 0);
+    }
+
+    #[inline]
+    fn push(&mut self, part: &Bytes) {
+        self.body_bytes += part.len();
+        if part.len() <= COPIED_BYTES_MAX && self.shared.is_empty() {
+            self.head.extend_from_slice(part);
+        } else {
+            self.shared.push(part.clone());
+        }
+    }
+
+    #[inline]
+    fn push_record(&mut self, record: &Record) {
+        self.push(record.bytes());
+        self.body_sum = add_to_sum(self.body_sum, record);
+    }
+
+    #[inline]
+    fn push_log(&mut self, raft: &Raft, first: LogIndex) {
+        for index in (first.0..raft.next_index().0).map(LogIndex) {
+            self.push_record(raft.cached(index).expect("the whole log is in memory"));
+        }
+    }
+
+    fn len(&self) -> usize {
+        HEADER_BYTES + self.body_bytes
+    }
+
+    fn join(&self) -> Box<[u8]> {
+        let mut bytes = Vec::with_capacity(self.len());
+        bytes.extend_from_slice(&self.head);
+        self.shared.iter().for_each(|part| bytes.extend_from_slice(part));
+        bytes.into()
+    }
 }
 
 impl Write {
-    /// What to store.
+    /// What to store. The first call copies the [`parts`](Self::parts) into one buffer, if there are several.
     #[must_use]
+    #[inline]
     pub fn bytes(&self) -> &[u8] {
-        &self.bytes
+        match self.parts() {
+            (head, []) => head,
+            _ => self.joined.get_or_init(|| self.parts.join()),
+        }
     }
 
-    pub(super) fn is_checkpoint(&self) -> bool {
-        self.is_checkpoint
+    /// The same bytes without a copy, for a vectored write: a head, and then any number of parts that share their memory
+    /// with the log and the snapshot.
+    #[must_use]
+    #[inline]
+    pub fn parts(&self) -> (&[u8], &[Bytes]) {
+        (&self.parts.head, &self.parts.shared)
     }
 }
 
 impl fmt::Debug for Write {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Write({} bytes)", self.bytes.len())
+        write!(f, "Write({} bytes)", self.parts.len())
     }
 }
 
@@ -72,11 +145,10 @@ pub(super) struct Journal {
     has_started: bool,
     /// The number of the last write that was handed out.
     sequence: u64,
-    /// Room for a header and the records of the next append; empty if none is due.
-    next: Vec<u8>,
-    body_sum: u64,
-    /// An empty buffer, from the last write.
-    spare: Vec<u8>,
+    /// Room for a header and the records of the next append, if one is due.
+    next: Option<Box<Parts>>,
+    /// The buffers of the last write, emptied.
+    spare: Option<Box<Parts>>,
     is_checkpoint_due: bool,
     hard_state: HardState,
     /// The last persist that Raft has issued.
@@ -94,9 +166,8 @@ impl Journal {
             incarnation: seed.checksum(&stored.sequence.to_le_bytes()),
             has_started: false,
             sequence: stored.sequence,
-            next: Vec::new(),
-            body_sum: 0,
-            spare: Vec::new(),
+            next: None,
+            spare: None,
             is_checkpoint_due: true,
             hard_state: stored.hard_state,
             issued: IoId::default(),
@@ -119,61 +190,66 @@ impl Journal {
         self.is_checkpoint_due = true;
     }
 
-    #[inline]
     pub(super) fn push(&mut self, persist: &Persist) {
         assert!(
             persist.reset.is_none() || self.is_checkpoint_due,
             "only a snapshot resets the log"
         );
-        (self.issued, self.hard_state) = (persist.io, persist.hard_state);
-        if self.next.is_empty() {
-            self.next.extend_from_slice(&[0; HEADER_BYTES]);
+        let next = self.begin_persist(persist.io, persist.hard_state);
+        persist.records.iter().for_each(|record| next.push_record(record));
+    }
+
+    /// Takes new entries straight from Raft's log, which saves the list that a [`Persist`] would allocate.
+    #[inline]
+    pub(super) fn pull(&mut self, raft: &mut Raft, now: Micros) {
+        if let Some((io, hard_state, first)) = raft.issue_in_place(now) {
+            self.begin_persist(io, hard_state).push_log(raft, first);
         }
-        persist.records.iter().for_each(|record| self.push_record(record));
     }
 
     #[inline]
-    fn push_record(&mut self, record: &Record) {
-        self.next.extend_from_slice(record.bytes());
-        self.body_sum = add_to_sum(self.body_sum, record);
+    fn begin_persist(&mut self, io: IoId, hard_state: HardState) -> &mut Parts {
+        (self.issued, self.hard_state) = (io, hard_state);
+        self.next.get_or_insert_with(|| self.spare.take().unwrap_or_else(Parts::new))
     }
 
-    /// The next write, if one is due and none is in flight. Raft must have had a turn since its log last changed.
+    /// Whether a write is due, and none is in flight.
     #[inline]
-    pub(super) fn take_write(&mut self, raft: &Raft, snapshot: &[u8]) -> Option<Write> {
-        if self.in_flight.is_some() || self.next.is_empty() && !self.is_checkpoint_due {
-            return None;
-        }
+    pub(super) fn has_write(&self) -> bool {
+        self.in_flight.is_none() && (self.next.is_some() || self.is_checkpoint_due)
+    }
+
+    /// The next write. Raft must have had a turn since its log last changed.
+    #[inline]
+    pub(super) fn take_write(&mut self, raft: &Raft, snapshot: &Bytes) -> Action<'static> {
+        assert!(self.has_write());
         let is_checkpoint = core::mem::take(&mut self.is_checkpoint_due);
-        if is_checkpoint {
-            self.build_checkpoint(raft, snapshot);
-        }
+        // All of the next append is in Raft's log or its snapshot, so a checkpoint replaces it.
+        let append = self.next.take().filter(|_| !is_checkpoint);
+        let mut parts = append.unwrap_or_else(|| self.build_checkpoint(raft, snapshot));
         self.sequence += 1;
         self.in_flight = Some(self.issued);
-        let mut bytes = core::mem::replace(&mut self.next, core::mem::take(&mut self.spare));
         let header = Header {
             is_checkpoint,
             sequence: self.sequence,
-            body_bytes: (bytes.len() - HEADER_BYTES) as u64,
-            body_sum: core::mem::take(&mut self.body_sum),
+            body_bytes: parts.body_bytes as u64,
+            body_sum: parts.body_sum,
             hard_state: HardState { commit: raft.commit_index(), ..self.hard_state },
         };
-        header.write(self.seed, &mut bytes[..HEADER_BYTES]);
-        Some(Write { bytes, incarnation: self.incarnation, is_checkpoint })
+        header.write(self.seed, &mut parts.head[..HEADER_BYTES]);
+        let write = Write { parts, joined: OnceCell::new(), incarnation: self.incarnation };
+        if is_checkpoint { Action::Replace(write) } else { Action::Append(write) }
     }
 
-    /// Replaces the next append, all of which is in Raft's log or its snapshot.
     #[cold]
-    fn build_checkpoint(&mut self, raft: &Raft, snapshot: &[u8]) {
-        self.next.clear();
-        self.next.resize(HEADER_BYTES, 0);
-        encoding::encode_into(&(&self.initial, raft.snapshot()), &mut self.next);
-        self.body_sum = xxh3_64(&self.next[HEADER_BYTES..]);
-        self.next.extend_from_slice(snapshot);
-        let first = raft.snapshot().map_or(LogIndex::ZERO, |meta| meta.last.index).next();
-        for index in (first.0..=raft.last_index().0).map(LogIndex) {
-            self.push_record(raft.cached(index).expect("the whole log is in memory"));
-        }
+    fn build_checkpoint(&self, raft: &Raft, snapshot: &Bytes) -> Box<Parts> {
+        let mut parts = Parts::new();
+        encoding::encode_into(&(&self.initial, raft.snapshot()), &mut parts.head);
+        let preamble = &parts.head[HEADER_BYTES..];
+        (parts.body_bytes, parts.body_sum) = (preamble.len(), xxh3_64(preamble));
+        parts.push(snapshot);
+        parts.push_log(raft, raft.snapshot().map_or(LogIndex::ZERO, |meta| meta.last.index).next());
+        parts
     }
 
     /// Returns the last persist that is durable now.
@@ -181,9 +257,9 @@ impl Journal {
     pub(super) fn on_synced(&mut self, mut write: Write) -> IoId {
         assert_eq!(write.incarnation, self.incarnation, "another core's write");
         self.has_started = true;
-        if write.bytes.capacity() <= BATCH_BYTES_TARGET {
-            write.bytes.clear();
-            self.spare = write.bytes;
+        if write.parts.head.capacity() <= BATCH_BYTES_TARGET {
+            write.parts.clear();
+            self.spare = Some(write.parts);
         }
         self.in_flight.take().expect("another core's write")
     }
@@ -216,7 +292,9 @@ impl Header {
         let vote = voted_for.unwrap_or(NodeId::ZERO);
         let fields = [tag, self.sequence, self.body_bytes, self.body_sum, term.0, vote.0, commit.0];
         let (checksum, rest) = out.split_at_mut(8);
-        rest.copy_from_slice(fields.map(u64::to_le_bytes).as_flattened());
+        for (place, field) in rest.as_chunks_mut().0.iter_mut().zip(fields) {
+            *place = field.to_le_bytes();
+        }
         checksum.copy_from_slice(&seed.checksum(rest).to_le_bytes());
     }
 

@@ -16,6 +16,7 @@ use crate::ids::{ClusterId, GroupId, NodeId};
 use crate::raft::{self, Body};
 use crate::record::ChecksumSeed;
 use crate::wire::{self, WireError, peer};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::{BufMut, BytesMut};
 use xxhash_rust::xxh3::xxh3_64;
@@ -41,7 +42,11 @@ impl Address {
 
 /// A message from one member to another. Within a process it can be passed on as it is, which copies no entries.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Message {
+pub struct Message(pub(super) Box<Envelope>);
+
+/// Boxed, so that an [`Action`](super::Action) is small: each is moved several times.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Envelope {
     pub(super) to: Address,
     pub(super) from: NodeId,
     pub(super) inner: raft::Message,
@@ -50,20 +55,21 @@ pub struct Message {
 impl Message {
     /// The member that it is for.
     #[must_use]
+    #[inline]
     pub fn to(&self) -> NodeId {
-        self.to.node
+        self.0.to.node
     }
 
     /// The member that it claims to be from. Authentication is up to the transport.
     #[must_use]
     pub fn from(&self) -> NodeId {
-        self.from
+        self.0.from
     }
 
     /// The group of both.
     #[must_use]
     pub fn group(&self) -> GroupId {
-        self.to.group
+        self.0.to.group
     }
 
     /// The message as bytes, with checksums. The transport has to delimit them.
@@ -72,13 +78,13 @@ impl Message {
         let mut out = BytesMut::with_capacity(HEAD_BYTES);
         out.put_u64_le(0);
         out.put_u8(VERSION);
-        out.put_slice(&self.to.cluster.0);
-        out.put_u32_le(self.to.group.0);
-        out.put_u64_le(self.to.node.0);
-        out.put_u64_le(self.from.0);
+        out.put_slice(&self.0.to.cluster.0);
+        out.put_u32_le(self.0.to.group.0);
+        out.put_u64_le(self.0.to.node.0);
+        out.put_u64_le(self.0.from.0);
         let checksum = xxh3_64(&out[8..]);
         out[..8].copy_from_slice(&checksum.to_le_bytes());
-        peer::write_message(&mut out, self.to.group, &self.inner);
+        peer::write_message(&mut out, self.0.to.group, &self.0.inner);
         out.into()
     }
 
@@ -106,7 +112,7 @@ impl Message {
         {
             return Err(invalid("it has a malformed entry"));
         }
-        Ok(Self { to, from, inner })
+        Ok(Self(Box::new(Envelope { to, from, inner })))
     }
 }
 

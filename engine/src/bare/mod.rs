@@ -17,6 +17,7 @@ mod journal;
 #[cfg(feature = "kit")]
 pub mod kit;
 mod message;
+mod outbox;
 pub mod ports;
 mod proposals;
 
@@ -33,12 +34,13 @@ use crate::limits;
 use crate::raft::{Change, ChangeRequest, Leave, Output, Planned, Raft, RoleName};
 use crate::raft::{Snapshot, SnapshotMeta};
 use crate::record::EntryKind;
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 use applier::{Applier, Next};
 use bytes::Bytes;
 use journal::{Journal, Stored};
-use message::Address;
+use message::{Address, Envelope};
+use outbox::Outbox;
 use proposals::Proposals;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -52,9 +54,7 @@ pub struct Core {
     applier: Applier,
     /// The state in Raft's newest snapshot.
     snapshot: Bytes,
-    /// Empty between calls; kept for its capacity.
-    outputs: Vec<Output>,
-    messages: VecDeque<Message>,
+    outbox: Outbox,
     /// Failures of requests.
     notices: VecDeque<Action<'static>>,
     /// Reads that have not been answered.
@@ -94,8 +94,7 @@ impl Core {
             address,
             journal,
             snapshot,
-            outputs: Vec::new(),
-            messages: VecDeque::new(),
+            outbox: Outbox::default(),
             notices: VecDeque::new(),
             read_count: 0,
             led_term: None,
@@ -128,7 +127,7 @@ impl Core {
             return Err(Refused::Full);
         }
         self.read_count += 1;
-        self.raft.read_here(token, &mut self.outputs);
+        self.raft.read_here(token, &mut self.outbox.outputs);
         self.wake();
         // At most the read has failed, and handling that needs no time.
         self.take_outputs(Micros::ZERO);
@@ -161,7 +160,7 @@ impl Core {
     /// This member does not lead or is transferring already, or the target cannot lead.
     pub fn transfer(&mut self, now: Micros, to: Option<NodeId>) -> Result<(), Refused> {
         self.check_leads()?;
-        self.raft.transfer(to, now, &mut self.outputs)?;
+        self.raft.transfer(to, now, &mut self.outbox.outputs)?;
         self.wake();
         self.take_outputs(now);
         Ok(())
@@ -173,12 +172,12 @@ impl Core {
     /// The message is for another cluster, group or node, and was dropped.
     #[inline]
     pub fn receive(&mut self, now: Micros, message: Message) -> Result<(), Misdirected> {
-        let Message { to, from, inner } = message;
+        let Envelope { to, from, inner } = *message.0;
         if to != self.address {
             return Err(Misdirected { cluster: to.cluster, group: to.group, node: to.node });
         }
         if self.journal.has_started() {
-            self.raft.on_message(from, inner, now, &mut self.outputs);
+            self.raft.on_message(from, inner, now, &mut self.outbox.outputs);
             if let Some(entry) = self.raft.conflicting_entry() {
                 self.stopped.get_or_insert(Stopped::Conflict { leader: from, index: entry.index });
             }
@@ -195,7 +194,7 @@ impl Core {
     #[inline]
     pub fn synced(&mut self, now: Micros, write: Write) {
         let io = self.journal.on_synced(write);
-        self.raft.on_persisted(io, now, &mut self.outputs);
+        self.raft.on_persisted(io, now, &mut self.outbox.outputs);
         self.take_outputs(now);
         // A follower only acknowledges, which takes no turn.
         self.wake_if(self.raft.role() != RoleName::Follower && !self.raft.is_steady_leader());
@@ -243,12 +242,19 @@ impl Core {
             return Err(stopped);
         }
         // Messages and answers come first, because the driver may block on the write (thesis §10.2.1).
-        if let Some(message) = self.messages.pop_front() {
-            return Ok(Some(Action::Send(message)));
+        if self.outbox.has_message() {
+            let (node, inner) = self.outbox.take_message();
+            let (from, to) = (self.address.node, Address { node, ..self.address });
+            return Ok(Some(Action::Send(Message(Box::new(Envelope { to, from, inner })))));
+        }
+        if self.applier.is_within_entry() {
+            let (index, command) = self.applier.take_later_command();
+            let token = self.proposals.take_token(index);
+            return Ok(Some(Action::Apply { index, command, token }));
         }
         Ok(match self.applier.next(&self.raft) {
-            Next::Command => {
-                let (index, command) = self.applier.take_command(&self.raft);
+            Next::Entry => {
+                let (index, command) = self.applier.take_first_command(&self.raft);
                 Some(Action::Apply { index, command, token: self.proposals.take_token(index) })
             }
             Next::Restore => Some(Action::Restore(&self.snapshot)),
@@ -265,12 +271,12 @@ impl Core {
                 Some(Action::Snapshot(SnapshotRequest { incarnation, meta }))
             }
             Next::Nothing if !self.notices.is_empty() => self.notices.pop_front(),
+            Next::Nothing if self.journal.has_write() => {
+                Some(self.journal.take_write(&self.raft, &self.snapshot))
+            }
             Next::Nothing => {
-                let write = self.journal.take_write(&self.raft, &self.snapshot);
-                self.is_idle = write.is_none();
-                write.map(
-                    |it| if it.is_checkpoint() { Action::Replace(it) } else { Action::Append(it) },
-                )
+                self.is_idle = true;
+                None
             }
         })
     }
@@ -327,12 +333,16 @@ impl Core {
         self.raft.transferring_to().map_or(Ok(()), |to| Err(Refused::Transferring { to }))
     }
 
+    #[inline(never)]
     fn turn(&mut self, now: Micros) {
-        self.proposals.seal(&mut self.raft);
-        if let Some(members) = self.raft.wants_membership(now) {
-            self.proposals.append(&mut self.raft, EntryKind::Membership, &members.encode());
+        if self.raft.is_leader() {
+            self.proposals.seal(&mut self.raft);
+            if let Some(members) = self.raft.wants_membership(now) {
+                self.proposals.append(&mut self.raft, EntryKind::Membership, &members.encode());
+            }
         }
-        self.raft.on_turn(now, &mut self.outputs);
+        self.journal.pull(&mut self.raft, now);
+        self.raft.on_turn(now, &mut self.outbox.outputs);
         self.take_outputs(now);
         self.raft.trim_cache();
         self.turn_at = self.raft.next_deadline();
@@ -344,14 +354,15 @@ impl Core {
         if self.raft.is_leader().then(|| self.raft.term()) != self.led_term {
             self.on_leadership_changed();
         }
-        while !self.outputs.is_empty() {
-            let mut outputs = core::mem::take(&mut self.outputs);
-            for output in outputs.drain(..) {
-                self.on_output(now, output);
-            }
-            if self.outputs.is_empty() {
-                self.outputs = outputs;
-            }
+        if self.outbox.has_other() {
+            self.on_other_outputs(now);
+        }
+    }
+
+    #[cold]
+    fn on_other_outputs(&mut self, now: Micros) {
+        while let Some(output) = self.outbox.take_other() {
+            self.on_output(now, output);
         }
     }
 
@@ -368,13 +379,9 @@ impl Core {
         }
     }
 
-    #[inline]
     fn on_output(&mut self, now: Micros, output: Output) {
         match output {
-            Output::Send { to, message } => {
-                let (from, to) = (self.address.node, Address { node: to, ..self.address });
-                self.messages.push_back(Message { to, from, inner: message });
-            }
+            Output::Send { .. } => unreachable!("messages stay in the outbox"),
             Output::Persist(persist) => self.journal.push(&persist),
             Output::ReadsReady { tokens, index } => self.applier.read_after(index, tokens),
             Output::ReadsFailed { tokens } => {
@@ -386,7 +393,14 @@ impl Core {
                 let is_newest = self.raft.snapshot().is_some_and(|meta| meta.last.index == index);
                 let range = offset as usize..offset as usize + len;
                 let chunk = if is_newest { self.snapshot.slice(range) } else { Bytes::new() };
-                self.raft.on_snapshot_read(follower, index, offset, chunk, now, &mut self.outputs);
+                self.raft.on_snapshot_read(
+                    follower,
+                    index,
+                    offset,
+                    chunk,
+                    now,
+                    &mut self.outbox.outputs,
+                );
             }
             Output::WantSnapshot { at_least } => self.applier.want_snapshot(at_least),
             Output::Install(snapshot) => self.on_install(*snapshot),

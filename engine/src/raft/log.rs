@@ -286,11 +286,23 @@ impl Log {
     /// Builds the next persist from all entries not yet issued.
     pub(super) fn issue(&mut self, hard_state: HardState, now: Micros) -> Persist {
         let records = self.cached_run(self.persist_from, usize::MAX, usize::MAX);
+        Persist { io: self.note_issued(now), hard_state, reset: self.reset.take(), records }
+    }
+
+    /// Issues a persist of new entries, unless there are none or a reset is due. Returns it with its first entry.
+    #[inline]
+    pub(super) fn issue_in_place(&mut self, now: Micros) -> Option<(IoId, LogIndex)> {
+        let first = self.persist_from;
+        (first <= self.last_index && self.reset.is_none()).then(|| (self.note_issued(now), first))
+    }
+
+    #[inline]
+    fn note_issued(&mut self, now: Micros) -> IoId {
         self.persist_from = self.last_index.next();
         self.last_io = IoId(self.last_io.0 + 1);
         let (io, last_index) = (self.last_io, self.last_index);
         self.in_flight.push_back(InFlight { io, issued_at: now, last_index });
-        Persist { io, hard_state, reset: self.reset.take(), records }
+        io
     }
 
     /// When the oldest persist that is still under way was issued.

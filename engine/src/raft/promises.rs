@@ -105,6 +105,14 @@ impl Raft {
         self.hard_state_io = self.log.next_io();
     }
 
+    /// Before a turn, for a caller that has the whole log in the cache: issues the persist of new entries without listing
+    /// them. Returns its id, its hard state and its first entry. The turn issues whatever else is due.
+    #[inline]
+    pub(crate) fn issue_in_place(&mut self, now: Micros) -> Option<(IoId, HardState, LogIndex)> {
+        let (io, first) = self.log.issue_in_place(now)?;
+        Some((io, self.hard_state(), first))
+    }
+
     /// Issues one persist for all entries, terms and votes since the last one.
     #[inline]
     pub(super) fn issue_persist(&mut self, now: Micros, out: &mut Vec<Output>) {

@@ -1,12 +1,20 @@
 //! Cores with stores in memory, and a network that delivers at once unless a node is cut off.
 
 use engine::bare::{Action, ClusterId, Config, Core, GroupId, Message, Micros, NodeId};
-use engine::bare::{Outcome, Stopped, Token};
+use engine::bare::{Outcome, Stopped, Token, Write};
 
 pub(crate) fn config(node: u64, voters: u64) -> Config {
     let initial =
         (1..=voters).filter(|_| node <= voters).map(|it| (NodeId(it), format!("node{it}")));
     Config::new(ClusterId([3; 16]), GroupId(5), NodeId(node), initial.collect())
+}
+
+/// Checks that both views of a write agree.
+fn bytes_of(write: &Write) -> Vec<u8> {
+    let (head, shared) = write.parts();
+    let bytes = [head, &shared.concat()].concat();
+    assert!(bytes == write.bytes());
+    bytes
 }
 
 pub(crate) struct Member {
@@ -42,11 +50,11 @@ impl Member {
             match action {
                 Action::Send(message) => sent.push(message),
                 Action::Append(write) => {
-                    self.writes.push(write.bytes().into());
+                    self.writes.push(bytes_of(&write));
                     self.core.synced(now, write);
                 }
                 Action::Replace(write) => {
-                    self.writes = vec![write.bytes().into()];
+                    self.writes = vec![bytes_of(&write)];
                     self.core.synced(now, write);
                 }
                 Action::Apply { index, command, token } => {

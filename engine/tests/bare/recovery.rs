@@ -186,3 +186,33 @@ fn a_member_stops_if_the_leader_contradicts_a_committed_entry() {
     let now = group.now;
     assert_eq!(group.at(1).core.poll(now).err(), Some(Stopped::Conflict { leader, index }));
 }
+
+#[test]
+fn a_write_with_copied_and_shared_parts_is_recovered_in_order() {
+    let mut group = Group::new(1);
+    let mut expected = Vec::new();
+    // The store is slow, so the entries after the first share one write.
+    let (now, member) = (group.now, group.at(1));
+    let mut in_flight = Vec::new();
+    for (byte, len) in (1..).zip([1, 2, 5_000, 3, 300]) {
+        expected.extend(vec![byte; len]);
+        member.core.propose(Token(0), &vec![byte; len]).expect("it leads");
+        while let Some(action) = member.core.poll(now).expect("it runs") {
+            let Action::Append(write) = action else { panic!("{action:?}") };
+            in_flight.push(write);
+        }
+    }
+    let [first] = in_flight.try_into().expect("one write at a time");
+    member.writes.push(first.bytes().into());
+    member.core.synced(now, first);
+    group.run(1);
+    for has_snapshot in [false, true] {
+        if has_snapshot {
+            group.at(1).core.compact();
+            group.run(1);
+        }
+        group.restart(1, usize::MAX);
+        group.run(1_000);
+        assert!(group.at(1).state == expected);
+    }
+}

@@ -59,7 +59,8 @@ impl Commands {
     pub fn next(&mut self) -> &[u8] {
         self.count += 1;
         self.buffer[..8].copy_from_slice(&self.count.to_le_bytes());
-        &self.buffer
+        // Or the compiler would store constants instead of copying.
+        std::hint::black_box(&self.buffer)
     }
 
     /// How many more fit the window.

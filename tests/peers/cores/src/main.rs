@@ -23,7 +23,8 @@ const USAGE: &str = "usage: cores [--quick] [--in-flight COUNT] [--compact-every
 type Row = (&'static str, fn(Load) -> Result<f64>);
 
 const ROWS: &[Row] = &[
-    ("bare", bare::run),
+    ("bare", |load| bare::run(load, bare::Keeping::Share)),
+    ("bare-copy", |load| bare::run(load, bare::Keeping::Copy)),
     ("replica", |load| replica::run(load, Calls::Single)),
     ("replica-batch", |load| replica::run(load, Calls::Batch)),
     ("raft-rs", |load| raft_rs::run(load, Calls::Single)),
