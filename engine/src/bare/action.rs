@@ -1,5 +1,6 @@
 //! What a core asks of its driver, and tells it. Owns the types only. Next: `bare`, which produces them.
 
+use super::error::Refused;
 use super::journal::Write;
 use super::message::Message;
 use crate::ids::{LogIndex, NodeId, Term, Token};
@@ -84,6 +85,23 @@ pub enum MemberChange {
 }
 
 impl MemberChange {
+    /// Refuses what Raft would take for a repetition, or repeat without end.
+    pub(super) fn check(&self, members: &Membership) -> Result<(), Refused> {
+        let is_learner = |address: &str| {
+            let mut all = members.members().iter();
+            all.any(|it| it.address == address && !it.is_joining && !members.is_voter(it.node))
+        };
+        match self {
+            Self::AddVoter(address) | Self::AddLearner(address) if address.is_empty() => {
+                Err(Refused::Impossible("a new member needs an address"))
+            }
+            Self::AddVoter(address) if is_learner(address) => {
+                Err(Refused::Impossible("a learner has that address; promote it instead"))
+            }
+            _ => Ok(()),
+        }
+    }
+
     pub(super) fn step(&self) -> Step {
         match self {
             Self::AddVoter(address) | Self::AddLearner(address) => {

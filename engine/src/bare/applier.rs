@@ -86,6 +86,10 @@ impl Applier {
     #[inline]
     pub(super) fn next(&mut self, raft: &Raft) -> Next {
         assert!(!self.is_within_entry());
+        // It may be a part of all that the store held at the start.
+        if !self.payload.is_empty() {
+            self.payload = Bytes::new();
+        }
         if core::mem::take(&mut self.is_restore_due) {
             return Next::Restore;
         }

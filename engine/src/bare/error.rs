@@ -63,6 +63,9 @@ pub enum Refused {
         /// Its size.
         bytes: usize,
     },
+    /// A change of the members could never be completed.
+    #[error("{0}")]
+    Impossible(&'static str),
     /// The members cannot be changed like this, or not now.
     #[error(transparent)]
     Change(#[from] ChangeError),

@@ -144,9 +144,15 @@ impl Core {
         if self.raft.membership().is_joint() {
             return Err(ChangeError::Pending { at: self.raft.membership_index().0 }.into());
         }
+        changes.iter().try_for_each(|it| it.check(self.raft.membership()))?;
         let steps = changes.iter().map(MemberChange::step).collect();
         let request = ChangeRequest::Change(Change { steps, leave: Leave::Automatic });
         if let Planned::Append(members) = self.raft.plan_change(&request, now)? {
+            let joining = members.members().iter().filter(|it| it.is_joining).count();
+            let adds_voter = changes.iter().any(|it| matches!(it, MemberChange::AddVoter(_)));
+            if adds_voter && members.incoming().len() + joining > limits::VOTERS_MAX {
+                return Err(Refused::Impossible("a group has at most 7 voters; remove one first"));
+            }
             self.proposals.append(&mut self.raft, EntryKind::Membership, &members.encode());
             self.wake();
         }

@@ -182,9 +182,10 @@ impl<S: StateMachine> Engine<S> {
             return;
         }
         // A conversion that fails after the entry would stop all members, with no way back.
+        let is_settled = self.applied_index == self.raft.last_index() && !self.has_open_batch();
         let machine = self.machine.detached_mut();
-        let can_migrate =
-            machine.map_or(Some(true), |it| it.can_migrate(machine_version, now.monotonic));
+        let can_migrate = machine
+            .map_or(Some(true), |it| it.can_migrate(machine_version, is_settled, now.monotonic));
         self.agreeing.is_trying_migration = can_migrate.is_none();
         if can_migrate == Some(true) {
             let next = Agreement { machine_version, ..agreed };

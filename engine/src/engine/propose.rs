@@ -108,6 +108,10 @@ impl<S: StateMachine> Engine<S> {
         Ok(())
     }
 
+    pub(super) fn has_open_batch(&self) -> bool {
+        self.proposals.batch_blocks > 0
+    }
+
     /// Validates a block before it enters the log, and returns its cost.
     fn check_block(&self, now: Now, bytes: &[u8]) -> Result<u64, Response<S::Reply>> {
         let block = Block::parse(bytes).map_err(|error| {

@@ -145,8 +145,9 @@ pub trait Detached<R> {
     /// Whether a later build may lack the code of earlier versions. The engine then compacts the log after each raise.
     fn is_migratable(&self) -> bool;
 
-    /// Whether the present state can be migrated to `version`; `None` while the worker tries that on a copy.
-    fn can_migrate(&mut self, version: u8, now: Micros) -> Option<bool>;
+    /// Whether the present state can be migrated to `version`; `None` until the worker has tried that on a copy.
+    /// It does so once `is_settled` says that no command is on its way, and the answer holds until the next.
+    fn can_migrate(&mut self, version: u8, is_settled: bool, now: Micros) -> Option<bool>;
 
     /// Whether the worker has room for an entry of this term. [`advance`](StateMachine::advance) follows if it has.
     fn admit_entry(&mut self, term: Term) -> bool;

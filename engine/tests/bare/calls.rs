@@ -185,3 +185,17 @@ fn a_write_cannot_be_confirmed_to_another_core() {
     });
     second.synced(Micros::ZERO, write);
 }
+
+#[test]
+fn a_change_that_could_never_complete_is_refused() {
+    let mut group = Group::new(7);
+    let now = group.now;
+    let learner = [MemberChange::AddLearner("learner".into())];
+    group.at(1).core.change_members(now, &learner).expect("it leads");
+    group.run(100);
+    for (address, why) in [("", "needs an address"), ("learner", "promote"), ("new", "at most 7")] {
+        let (now, add) = (group.now, [MemberChange::AddVoter(address.into())]);
+        let error = group.at(1).core.change_members(now, &add).expect_err(why);
+        assert!(error.to_string().contains(why), "{error}");
+    }
+}

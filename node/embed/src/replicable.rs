@@ -207,7 +207,7 @@ impl<M: Machine> DiskMachine for InMemory<M> {
         let snapshot = std::mem::take(&mut self.restored);
         // Only an older build may skip a field: one that a newer build has added, and does not use yet.
         if let Some(field) =
-            self.is_restoring_older.then(|| codec::dropped_field::<M>(&snapshot)).flatten()
+            self.is_restoring_older.then(|| codec::dropped::dropped_field::<M>(&snapshot)).flatten()
         {
             return Err(format!(
                 "the snapshot has the field `{field}`, which this build would drop; to rename or remove a field, use a migration"

@@ -11,6 +11,7 @@
 //!
 //! A frame is a little-endian `u32` and so many bytes.
 
+pub(crate) mod dropped;
 pub(crate) mod fingerprint;
 pub(crate) mod legacy;
 mod nesting;
@@ -24,7 +25,6 @@ use fingerprint::{Fingerprint, check_lossless};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::any::type_name;
-use std::collections::BTreeSet;
 use std::io;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -90,22 +90,6 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], depth_max: usize) -> Res
         Err(rmp_serde::decode::Error::InvalidMarkerRead(_)) => Ok(value),
         _ => Err("unexpected trailing bytes".to_owned()),
     }
-}
-
-/// A field of an encoded state that is lost by decoding it as `T`. One that `T` writes and never reads does not count.
-pub(crate) fn dropped_field<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<String> {
-    let decode = |bytes: &[u8]| {
-        let (mut decoder, mut skipped) =
-            (rmp_serde::Deserializer::from_read_ref(bytes), BTreeSet::new());
-        decoder.set_max_depth(STATE_DEPTH_MAX);
-        let state: T =
-            serde_ignored::deserialize(&mut decoder, |it| _ = skipped.insert(it.to_string()))
-                .ok()?;
-        Some((state, skipped))
-    };
-    let (state, skipped) = decode(bytes).filter(|(_, skipped)| !skipped.is_empty())?;
-    let (_, own) = decode(&encode(&state, Vec::new()).ok()?)?;
-    skipped.difference(&own).next().cloned()
 }
 
 pub(crate) fn encode_command(version: u8, command: &impl Serialize) -> Result<Vec<u8>, Error> {
@@ -302,17 +286,6 @@ mod tests {
             Err(Refusal::Version { needed: 1, agreed: 0 }),
             "it hides its version"
         );
-    }
-
-    #[test]
-    fn a_field_counts_as_dropped_unless_the_type_writes_it() {
-        #[derive(Serialize, Deserialize)]
-        struct State {
-            #[serde(skip_deserializing)]
-            cache: u8,
-        }
-        assert_eq!(dropped_field::<State>(b"\x81\xa5cache\x07"), None);
-        assert_eq!(dropped_field::<State>(b"\x82\xa5cache\x07\xa3old\x01").as_deref(), Some("old"));
     }
 
     #[test]

@@ -62,14 +62,15 @@ impl Detached<DeferredReply> for Hosted {
         self.build.hooks.is_none()
     }
 
-    fn can_migrate(&mut self, version: u8, now: Micros) -> Option<bool> {
+    fn can_migrate(&mut self, version: u8, is_settled: bool, now: Micros) -> Option<bool> {
         if self.build.at(version).version_min <= self.state_version {
             return Some(true);
         }
         match self.trial.as_ref().map(|(begun_at, result)| (now.since(*begun_at), result.get())) {
+            Some((age, Some(false))) if age < TRIAL_RETRY_DELAY => Some(false),
+            _ if !is_settled => None,
             Some((_, None)) => None,
             Some((_, Some(true))) => self.trial.take().map(|_| true),
-            Some((age, Some(false))) if age < TRIAL_RETRY_DELAY => Some(false),
             Some((_, Some(false))) | None => {
                 let (_, result) = self.trial.insert((now, Arc::default()));
                 let job = Job::TryMigration(result.clone());
@@ -114,7 +115,8 @@ impl Detached<DeferredReply> for Hosted {
     }
 
     fn progress(&self) -> Option<u64> {
-        self.link.progress()
+        // A slow trial is no stall: each next leader would begin one of its own.
+        self.link.progress().filter(|_| self.trial.as_ref().is_none_or(|it| it.1.get().is_some()))
     }
 
     fn stall_timeout(&self) -> Micros {

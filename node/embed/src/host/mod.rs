@@ -164,6 +164,11 @@ impl Hosted {
         self.link.exchange().failure.get_or_insert(why);
     }
 
+    /// The state changes. A failure is kept, because it delays the next trial.
+    fn forget_trial_unless_failed(&mut self) {
+        self.trial.take_if(|(_, result)| result.get() != Some(&false));
+    }
+
     fn flush(&mut self) {
         if !self.batch.get_mut().jobs.is_empty() {
             self.link.submit(self.batch.take());
@@ -307,6 +312,7 @@ impl StateMachine for Hosted {
         if self.is_state_ahead() {
             self.refuse_older("a command", context.version);
         }
+        self.forget_trial_unless_failed();
         let reply = DeferredReply::pending();
         let commands = &mut self.batch.get_mut().commands;
         let place = commands.len()..commands.len() + command.len();
@@ -361,6 +367,7 @@ impl StateMachine for Hosted {
         self.link.exchange().capture.reset();
         (self.restore_stage, self.blocked_at) = (RestoreStage::Version, None);
         self.last_entry = None;
+        self.forget_trial_unless_failed();
         true
     }
 

@@ -10,6 +10,8 @@ use embed::{
 };
 use engine::access::Rights;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tokio::task::JoinSet;
 
 fn deposit(cents: u32) -> (String, u32) {
     ("a".into(), cents)
@@ -340,6 +342,59 @@ async fn a_command_that_the_old_type_would_cut_short_waits_for_the_migration() {
     let _upgraded = hosts.start::<Generous>(2, 2).await;
     until("they agree", async || has_metric(&new, "posthaste_machine_version 2").await).await;
     assert_eq!(new.command(AddWithBonus { cents: 5, bonus: 1 }).await, Ok(11));
+}
+
+/// Version 2 takes longer than the stall timeout to convert a state, and panics at a total that is odd.
+#[derive(Default, Serialize, Deserialize)]
+struct Picky(Plain);
+
+impl From<Plain> for Picky {
+    fn from(old: Plain) -> Self {
+        std::thread::sleep(Duration::from_millis(1_500));
+        assert!(old.0.is_multiple_of(2));
+        Self(old)
+    }
+}
+
+impl Machine for Picky {
+    const NAME: &str = "sum";
+    const VERSION: u8 = 2;
+    const VERSION_MIN: u8 = 2;
+    const MIGRATION: Option<Migration<Self>> = Some(Migration::from_older::<Plain>());
+    type Command = Add;
+    type Query = ();
+    type Reply = u32;
+
+    fn apply(&mut self, at: CommandContext, command: Add) -> u32 {
+        self.0.apply(at, command)
+    }
+
+    fn query(&self, (): ()) -> u32 {
+        self.0.0
+    }
+}
+
+#[tokio::test]
+async fn a_slow_trial_under_load_is_of_the_state_that_is_migrated() {
+    let hosts = Hosts::new();
+    let start = async |node| {
+        let node = replicate::<Picky>(hosts.data(node)).founder(node, &hosts.addresses[..2]);
+        node.stall_timeout(Duration::from_secs(1)).start().await.unwrap()
+    };
+    let (first, old) = (start(1).await, hosts.start::<Plain>(2, 2).await);
+    first.command(Add { cents: 2 }).await.unwrap();
+    let (mut load, patient) =
+        (JoinSet::new(), first.client().with_timeout(Duration::from_secs(60)));
+    for handle in vec![Handle::<Picky>::new(patient).unwrap(); 4] {
+        load.spawn(async move { while handle.command(Add { cents: 1 }).await.is_ok() {} });
+    }
+    old.stop().await.unwrap();
+    let second = start(2).await;
+    // Whether the total was even or not, both nodes serve.
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let before = first.query(()).await.unwrap();
+    until("commands go on", async || second.query(()).await.unwrap() > before + 10).await;
+    assert!(load.try_join_next().is_none());
 }
 
 /// Version 2 has other commands and queries, permits all of them, and cannot convert a state with an account.
