@@ -58,13 +58,19 @@ impl Config {
 
     pub(super) fn validate(&self) -> Result<(), OpenError> {
         let count = |node| self.initial.iter().filter(|(it, _)| *it == node).count();
+        let is_unique =
+            |address: &String| self.initial.iter().filter(|it| it.1 == *address).count() == 1;
         let rules = [
             (self.node > NodeId::ZERO && count(NodeId::ZERO) == 0, "node ids begin at 1"),
             (self.initial.len() <= limits::VOTERS_MAX, "a group has at most 7 voters"),
             (self.initial.iter().all(|(it, _)| count(*it) == 1), "`initial` must list no id twice"),
             (
+                self.initial.iter().all(|(_, it)| !it.is_empty() && is_unique(it)),
+                "each initial member needs an address of its own",
+            ),
+            (
                 self.initial.is_empty() || count(self.node) > 0,
-                "`initial` must list this node, or be empty if it is added later",
+                "leave `initial` empty on a member that is added later; on the others it must list this node",
             ),
             (
                 self.election_timeout <= Micros::from_secs(24 * 60 * 60),

@@ -74,15 +74,31 @@ pub enum Refused {
     Transfer(#[from] TransferError),
 }
 
-/// A message has reached a core that it was not sent to.
+/// A message has reached a core that it is not for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error(
-    "the message is for node {node} of group {group} in cluster {cluster}; check the addresses of the members"
-)]
-pub struct Misdirected {
-    pub(super) cluster: ClusterId,
-    pub(super) group: GroupId,
-    pub(super) node: NodeId,
+#[non_exhaustive]
+pub enum Misdirected {
+    /// It was sent to another member.
+    #[error(
+        "the message is for node {node} of group {group} in cluster {cluster}; check the addresses"
+    )]
+    Address {
+        /// The cluster that it is for.
+        cluster: ClusterId,
+        /// The group.
+        group: GroupId,
+        /// The member.
+        node: NodeId,
+    },
+    /// Its sender's group began with other members.
+    #[error(
+        "node {from} began with other initial members than this one; start a member that is added later with an \
+         empty store and an empty `initial`"
+    )]
+    Origin {
+        /// The sender.
+        from: NodeId,
+    },
 }
 
 /// Why a member cannot go on.

@@ -9,7 +9,7 @@
 //!
 //! Each write has this header of little-endian `u64`s. Its checksum is seeded with the member's identity. `length` counts the
 //! bytes after the header, and the body sum combines their checksums. A record replaces the entries from its index on. Only
-//! a checkpoint has a preamble: the initial members and the snapshot's metadata in bincode, and then the snapshot's state.
+//! a checkpoint has a preamble: the [`Lineage`] and the snapshot's metadata in bincode, and then the snapshot's state.
 //!
 //! 1. A write counts whole or not at all, so a snapshot is never recovered without the log that belongs to it.
 //! 2. One write is in flight at a time. So only the last can be torn, and a bad write before a good one is corruption.
@@ -30,6 +30,7 @@ use crate::record::{ChecksumSeed, EntryKind, Record};
 use crate::time::Micros;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use bincode::{Decode, Encode};
 use bytes::{Buf, Bytes};
 use core::cell::OnceCell;
 use core::fmt;
@@ -136,11 +137,30 @@ impl fmt::Debug for Write {
     }
 }
 
+/// What a store remembers besides Raft's state.
+#[derive(Clone, Debug, Encode, Decode)]
+pub(super) struct Lineage {
+    pub(super) initial: Membership,
+    /// A hash of the ids of the group's initial members; 0 until a member that was added later has heard it. Groups that
+    /// began with other members count other quorums, so equal terms in their logs prove nothing.
+    pub(super) origin: u64,
+    /// An acknowledged entry that this store has lost. It must never vote again.
+    pub(super) forgotten: Option<LogIndex>,
+}
+
+impl Lineage {
+    pub(super) fn new(initial: Membership) -> Self {
+        let ids = initial.incoming();
+        let origin = if ids.is_empty() { 0 } else { xxh3_64(&encoding::encode(&ids)).max(1) };
+        Self { initial, origin, forgotten: None }
+    }
+}
+
 /// Turns Raft's persists into writes.
 #[derive(Debug)]
 pub(super) struct Journal {
     seed: ChecksumSeed,
-    initial: Membership,
+    lineage: Lineage,
     incarnation: u64,
     has_started: bool,
     /// The number of the last write that was handed out.
@@ -158,11 +178,11 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    pub(super) fn new(address: Address, initial: Membership, stored: &Stored) -> Self {
+    pub(super) fn new(address: Address, lineage: Lineage, stored: &Stored) -> Self {
         let seed = header_seed(address);
         Self {
             seed,
-            initial,
+            lineage,
             incarnation: seed.checksum(&stored.sequence.to_le_bytes()),
             has_started: false,
             sequence: stored.sequence,
@@ -184,6 +204,22 @@ impl Journal {
     #[inline]
     pub(super) fn has_started(&self) -> bool {
         self.has_started
+    }
+
+    #[inline]
+    pub(super) fn lineage(&self) -> &Lineage {
+        &self.lineage
+    }
+
+    /// The change is in the next write.
+    pub(super) fn lineage_mut(&mut self) -> &mut Lineage {
+        self.want_checkpoint();
+        &mut self.lineage
+    }
+
+    /// Whether the store may not know yet that it has [lost an entry](Lineage::forgotten).
+    pub(super) fn is_loss_unrecorded(&self) -> bool {
+        self.lineage.forgotten.is_some() && (self.is_checkpoint_due || self.in_flight.is_some())
     }
 
     pub(super) fn want_checkpoint(&mut self) {
@@ -244,7 +280,7 @@ impl Journal {
     #[cold]
     fn build_checkpoint(&self, raft: &Raft, snapshot: &Bytes) -> Box<Parts> {
         let mut parts = Parts::new();
-        encoding::encode_into(&(&self.initial, raft.snapshot()), &mut parts.head);
+        encoding::encode_into(&(&self.lineage, raft.snapshot()), &mut parts.head);
         let preamble = &parts.head[HEADER_BYTES..];
         (parts.body_bytes, parts.body_sum) = (preamble.len(), xxh3_64(preamble));
         parts.push(snapshot);
@@ -322,7 +358,7 @@ pub(super) struct Stored {
     sequence: u64,
     hard_state: HardState,
     /// `None` without a checkpoint.
-    pub(super) initial: Option<Membership>,
+    pub(super) lineage: Option<Lineage>,
     pub(super) snapshot: Option<Snapshot>,
     /// The entries after the snapshot.
     pub(super) records: Vec<Record>,
@@ -367,11 +403,11 @@ impl Stored {
         let Header { sequence, hard_state, .. } = header;
         let (mut write, mut sum) = (Self { sequence, hard_state, ..Self::default() }, 0);
         if header.is_checkpoint {
-            let ((initial, meta), len): ((Membership, Option<SnapshotMeta>), _) =
+            let ((lineage, meta), len): ((Lineage, Option<SnapshotMeta>), _) =
                 encoding::decode_prefix("a checkpoint", &body).ok()?;
             sum = xxh3_64(&body[..len]);
             body.advance(len);
-            write.initial = Some(initial);
+            write.lineage = Some(lineage);
             if let Some(meta) = meta {
                 let len = usize::try_from(meta.bytes).ok().filter(|len| *len <= body.len())?;
                 let bytes = body.split_to(len);
@@ -390,8 +426,8 @@ impl Stored {
     /// Adds the next write. Returns `None` if its entries do not continue the log.
     fn apply(&mut self, write: Self) -> Option<()> {
         (self.sequence, self.hard_state) = (write.sequence, write.hard_state);
-        if write.initial.is_some() {
-            (self.initial, self.snapshot) = (write.initial, write.snapshot);
+        if write.lineage.is_some() {
+            (self.lineage, self.snapshot) = (write.lineage, write.snapshot);
             self.records.clear();
         }
         let base = self.base();

@@ -1,11 +1,11 @@
 //! A message between two cores, and its encoding: an envelope, and then a frame of the protocol between nodes.
 //!
 //! ```text
-//!  0          8         9          25      29      37      45
-//!  +----------+---------+----------+-------+-------+-------+-------+
-//!  | checksum | version | cluster  | group |  to   | from  | frame |
-//!  |   u64    |   u8    | 16 bytes |  u32  |  u64  |  u64  |       |
-//!  +----------+---------+----------+-------+-------+-------+-------+
+//!  0          8         9          25      29      37      45       53
+//!  +----------+---------+----------+-------+-------+-------+--------+-------+
+//!  | checksum | version | cluster  | group |  to   | from  | origin | frame |
+//!  |   u64    |   u8    | 16 bytes |  u32  |  u64  |  u64  |  u64   |       |
+//!  +----------+---------+----------+-------+-------+-------+--------+-------+
 //! ```
 //!
 //! Little-endian. The checksum is XXH3-64 over the rest of the envelope. Next: `wire::peer` for the frame.
@@ -22,7 +22,7 @@ use bytes::{BufMut, BytesMut};
 use xxhash_rust::xxh3::xxh3_64;
 
 const VERSION: u8 = 1;
-const ENVELOPE_BYTES: usize = 45;
+const ENVELOPE_BYTES: usize = 53;
 /// Enough for the envelope and the head of any frequent message.
 const HEAD_BYTES: usize = 128;
 
@@ -49,6 +49,8 @@ pub struct Message(pub(super) Box<Envelope>);
 pub(super) struct Envelope {
     pub(super) to: Address,
     pub(super) from: NodeId,
+    /// The sender's [origin](super::journal::Lineage::origin).
+    pub(super) origin: u64,
     pub(super) inner: raft::Message,
 }
 
@@ -82,6 +84,7 @@ impl Message {
         out.put_u32_le(self.0.to.group.0);
         out.put_u64_le(self.0.to.node.0);
         out.put_u64_le(self.0.from.0);
+        out.put_u64_le(self.0.origin);
         let checksum = xxh3_64(&out[8..]);
         out[..8].copy_from_slice(&checksum.to_le_bytes());
         peer::write_message(&mut out, self.0.to.group, &self.0.inner);
@@ -100,7 +103,7 @@ impl Message {
         if envelope[..8] != xxh3_64(&envelope[8..]).to_le_bytes() {
             return Err(WireError::Checksum);
         }
-        let (to, from) = read_envelope(Reader(&envelope[8..]))
+        let (to, from, origin) = read_envelope(Reader(&envelope[8..]))
             .ok_or_else(|| invalid("its version is unknown; upgrade this node"))?;
         let mut rest = BytesMut::from(rest);
         let frame = wire::take_frame(&mut rest)?.ok_or_else(|| invalid("it is truncated"))?;
@@ -112,14 +115,15 @@ impl Message {
         {
             return Err(invalid("it has a malformed entry"));
         }
-        Ok(Self(Box::new(Envelope { to, from, inner })))
+        Ok(Self(Box::new(Envelope { to, from, origin, inner })))
     }
 }
 
-fn read_envelope(mut reader: Reader<'_>) -> Option<(Address, NodeId)> {
+fn read_envelope(mut reader: Reader<'_>) -> Option<(Address, NodeId, u64)> {
     reader.array().filter(|version| *version == [VERSION])?;
     let cluster = ClusterId(reader.array()?);
     let group = GroupId(u32::from_le_bytes(reader.array()?));
     let node = NodeId(u64::from_le_bytes(reader.array()?));
-    Some((Address { cluster, group, node }, NodeId(u64::from_le_bytes(reader.array()?))))
+    let from = NodeId(u64::from_le_bytes(reader.array()?));
+    Some((Address { cluster, group, node }, from, u64::from_le_bytes(reader.array()?)))
 }

@@ -38,7 +38,7 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use applier::{Applier, Next};
 use bytes::Bytes;
-use journal::{Journal, Stored};
+use journal::{Journal, Lineage, Stored};
 use message::{Address, Envelope};
 use outbox::Outbox;
 use proposals::Proposals;
@@ -78,9 +78,9 @@ impl Core {
         config.validate()?;
         let address = Address { cluster: config.cluster, group: config.group, node: config.node };
         let stored = Stored::replay(address, &stored.into())?;
-        let initial = stored.initial.clone();
-        let initial = initial.unwrap_or_else(|| Membership::founding(config.initial.clone()));
-        let journal = Journal::new(address, initial.clone(), &stored);
+        let new = || Lineage::new(Membership::founding(config.initial.clone()));
+        let journal = Journal::new(address, stored.lineage.clone().unwrap_or_else(new), &stored);
+        let Lineage { initial, forgotten, .. } = journal.lineage().clone();
         // Read ids come from the seed, and must differ from those of every earlier incarnation that has sent a message.
         // Each of those has made its number durable first: see `has_started`.
         let settings = config.settings(initial, journal.incarnation());
@@ -100,7 +100,7 @@ impl Core {
             led_term: None,
             turn_at: Micros::ZERO,
             is_idle: false,
-            stopped: None,
+            stopped: forgotten.map(|index| Stopped::Forgotten { index }),
         })
     }
 
@@ -175,14 +175,23 @@ impl Core {
     /// Takes a message from another member. Messages may be lost, duplicated, delayed and reordered.
     ///
     /// # Errors
-    /// The message is for another cluster, group or node, and was dropped.
+    /// The message is for another cluster, group or node, or its sender began with other members. It was dropped.
     #[inline]
     pub fn receive(&mut self, now: Micros, message: Message) -> Result<(), Misdirected> {
-        let Envelope { to, from, inner } = *message.0;
+        let Envelope { to, from, origin, inner } = *message.0;
         if to != self.address {
-            return Err(Misdirected { cluster: to.cluster, group: to.group, node: to.node });
+            return Err(Misdirected::Address {
+                cluster: to.cluster,
+                group: to.group,
+                node: to.node,
+            });
         }
-        if self.journal.has_started() {
+        match self.journal.lineage().origin {
+            own if own == origin => {}
+            0 => self.journal.lineage_mut().origin = origin,
+            _ => return Err(Misdirected::Origin { from }),
+        }
+        if self.journal.has_started() && self.stopped.is_none() {
             self.raft.on_message(from, inner, now, &mut self.outbox.outputs);
             if let Some(entry) = self.raft.conflicting_entry() {
                 self.stopped.get_or_insert(Stopped::Conflict { leader: from, index: entry.index });
@@ -245,13 +254,18 @@ impl Core {
             self.turn(now);
         }
         if let Some(stopped) = self.stopped {
-            return Err(stopped);
+            if !self.journal.is_loss_unrecorded() {
+                return Err(stopped);
+            }
+            self.is_idle = !self.journal.has_write();
+            return Ok((!self.is_idle).then(|| self.journal.take_write(&self.raft, &self.snapshot)));
         }
         // Messages and answers come first, because the driver may block on the write (thesis §10.2.1).
         if self.outbox.has_message() {
             let (node, inner) = self.outbox.take_message();
             let (from, to) = (self.address.node, Address { node, ..self.address });
-            return Ok(Some(Action::Send(Message(Box::new(Envelope { to, from, inner })))));
+            let envelope = Envelope { to, from, origin: self.journal.lineage().origin, inner };
+            return Ok(Some(Action::Send(Message(Box::new(envelope)))));
         }
         if self.applier.is_within_entry() {
             let (index, command) = self.applier.take_later_command();
@@ -310,7 +324,7 @@ impl Core {
         }
     }
 
-    /// The members that messages go to, with their addresses: the newest in the log, committed or not (§6).
+    /// The members that messages go to, with their addresses: the newest in the log, committed or not.
     #[must_use]
     pub fn members(&self) -> &Membership {
         self.raft.membership()
@@ -416,6 +430,7 @@ impl Core {
             }
             Output::Forgotten { acknowledged } => {
                 self.stopped.get_or_insert(Stopped::Forgotten { index: acknowledged.index });
+                self.journal.lineage_mut().forgotten = Some(acknowledged.index);
             }
             // Its proposals failed when this member ceased to lead, and the next write replaces the entries.
             Output::Truncated { .. } => {}

@@ -10,7 +10,7 @@ use crate::time::Micros;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-/// An error ends the driver. It is then started again from its disk.
+/// An error ends the driver. It is then started again from its disk. A core that has [stopped](super::Stopped) needs an operator.
 pub type Result<T = ()> = core::result::Result<T, Box<dyn core::error::Error + Send + Sync>>;
 
 /// One directory. A power failure may drop or tear any write that is not synced, and undo the changes of names since the

@@ -190,6 +190,7 @@ fn a_write_cannot_be_confirmed_to_another_core() {
 fn a_change_that_could_never_complete_is_refused() {
     let mut group = Group::new(7);
     let now = group.now;
+    group.members.push(Member::open(config(8, 7), Vec::new(), now));
     let learner = [MemberChange::AddLearner("learner".into())];
     group.at(1).core.change_members(now, &learner).expect("it leads");
     group.run(100);
@@ -198,4 +199,29 @@ fn a_change_that_could_never_complete_is_refused() {
         let error = group.at(1).core.change_members(now, &add).expect_err(why);
         assert!(error.to_string().contains(why), "{error}");
     }
+}
+
+#[test]
+fn a_member_that_has_founded_a_group_of_its_own_takes_no_message_of_another() {
+    let mut group = Group::new(2);
+    let now = group.now;
+    group.at(1).core.propose(Token(0), b"a").expect("it leads");
+    let message = group.at(1).poll(now).pop().expect("an append");
+    let mut alone = config(2, 2);
+    alone.initial.remove(0);
+    let mut member = Member::open(alone, Vec::new(), now);
+    let error = member.core.receive(now, message.clone()).expect_err("refused");
+    assert!(error.to_string().contains("other initial members"), "{error}");
+
+    // One that is added later keeps what it has heard first.
+    let mut added = config(2, 2);
+    added.initial.clear();
+    let mut joiner = Member::open(added.clone(), Vec::new(), now);
+    joiner.core.receive(now, message).expect("it is empty");
+    joiner.poll(now);
+    let mut stranger = Member::open(config(1, 3), Vec::new(), Micros::ZERO);
+    stranger.poll(Micros::ZERO);
+    let vote = stranger.poll(Micros::from_secs(1)).into_iter().find(|it| it.to() == NodeId(2));
+    let mut joiner = Member::open(added, joiner.writes, now);
+    assert!(joiner.core.receive(now, vote.expect("it campaigns")).is_err());
 }

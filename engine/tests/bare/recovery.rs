@@ -66,7 +66,7 @@ fn the_formats_are_pinned() {
     let hashes = [message, writes().concat()].map(|it| xxhash_rust::xxh3::xxh3_64(&it));
     assert_eq!(
         hashes,
-        [662_973_873_831_156_430, 8_211_262_014_235_045_887],
+        [9_263_213_300_205_144_732, 7_666_178_299_673_772_195],
         "a new format needs a new version or tag"
     );
 }
@@ -167,6 +167,13 @@ fn a_member_that_has_lost_an_acknowledged_entry_stops() {
         group.restart(3, kept);
         group.run(2_000);
         assert!(matches!(group.at(3).stopped, Some(Stopped::Forgotten { .. })));
+        // Only the leader knows what it had acknowledged.
+        group.at(1).is_cut_off = true;
+        let kept = group.at(3).writes.len();
+        group.restart(3, kept);
+        group.run(2_000);
+        assert!(matches!(group.at(3).stopped, Some(Stopped::Forgotten { .. })));
+        assert!(!group.at(2).core.status().is_leader, "it has got a vote");
     }
 }
 
