@@ -45,7 +45,7 @@ const FIXED: &[(&str, &str)] = &[
         "it tunes a cache, a report or a check, and no answer depends on it",
         "AHEAD_BYTES_MAX NEARLY_FULL_LISTED_MAX CURSORS_MAX ENTRIES_CHECKED_MAX PREFETCH_MAX ROUNDS_MAX SLOTS_KEPT_MAX \
          UNITS_PER_ITEM_MAX LISTED_MESSAGES_MAX LOSSES_PER_CAUSE_MAX COPIED_RECORD_BYTES_MAX QUEUES_IN_STATUS_MAX \
-         DEPENDENTS_LISTED_MAX OVERDUE_EXAMINED_MAX OVERDUE_LISTED_MAX FACTS_MAX",
+         DEPENDENTS_LISTED_MAX OVERDUE_EXAMINED_MAX OVERDUE_LISTED_MAX FACTS_MAX COPIED_BYTES_MAX",
     ),
     (
         "it follows from the weights of the state; seeds lower the bound at which it applies",
