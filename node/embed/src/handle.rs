@@ -4,7 +4,6 @@ use crate::codec::{self, TypedReply, opaque::Opaque};
 use crate::disk::DiskMachine;
 use crate::error::{Error, Refusal};
 use crate::machine::Data;
-use crate::migration;
 use crate::replicable::Replicable;
 use bytes::Bytes;
 use client::{Client, MachineName, ReadFrom, Unknown};
@@ -61,7 +60,7 @@ impl<M: Replicable> Handle<M> {
     /// # Errors
     /// See [`Error`]: [`has_no_effect`](Error::has_no_effect) tells whether it can be repeated.
     pub async fn command(&self, command: M::Command) -> Result<M::Reply, Error> {
-        let bytes = migration::encode_command::<M>(&command)?;
+        let bytes = encode_command::<M>(&command)?;
         self.encoded_command(bytes.into()).await
     }
 
@@ -118,6 +117,14 @@ impl<M: Replicable> Handle<M> {
     pub(crate) fn cast<N>(&self) -> Handle<N> {
         Handle { client: self.client.clone(), from: self.from, machine: PhantomData }
     }
+}
+
+/// Encodes a command with the version that it needs. One that an older type would cut short needs the migration, whatever
+/// `version_of` says.
+pub(crate) fn encode_command<M: Replicable>(command: &M::Command) -> Result<Vec<u8>, Error> {
+    let mut bytes = codec::encode_command(M::Store::version_of(command), command)?;
+    bytes[0] = bytes[0].max(M::UNTYPED_MIGRATION.map_or(0, |it| (it.first_version)(&bytes)));
+    Ok(bytes)
 }
 
 /// Checks that the client's cluster replicates the machine named `own`.

@@ -6,7 +6,7 @@ use crate::codec::{self, STATE_DEPTH_MAX};
 use crate::context::CommandContext;
 use crate::disk::{DiskMachine, OnDisk, Records, StoreError};
 use crate::machine::{Data, Machine};
-use crate::migration::Conversion;
+use crate::migration::UntypedMigration;
 use crate::storage::Storage;
 use bytes::Bytes;
 use engine::access::User;
@@ -36,7 +36,7 @@ pub trait Replicable: 'static {
     #[doc(hidden)]
     const HOOKS: Option<Hooks> = None;
     #[doc(hidden)]
-    const CONVERSION: Option<Conversion> = None;
+    const UNTYPED_MIGRATION: Option<UntypedMigration> = None;
     #[doc(hidden)]
     fn state(store: &Self::Store) -> &Self::State;
     #[doc(hidden)]
@@ -73,8 +73,8 @@ impl<M: Machine> Replicable for M {
     type Store = InMemory<M>;
     const KEEPS_STATE: bool = false;
     const HOOKS: Option<Hooks> = M::BUILT_IN_HOOKS;
-    const CONVERSION: Option<Conversion> = match M::MIGRATION {
-        Some(migration) => Some(migration.conversion),
+    const UNTYPED_MIGRATION: Option<UntypedMigration> = match M::MIGRATION {
+        Some(migration) => Some(migration.untyped),
         None => None,
     };
 

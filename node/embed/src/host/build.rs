@@ -2,22 +2,29 @@
 //! however many machines a program has.
 
 use super::backend::{Backend, Encoded};
-use super::migrating::Migrating;
 use super::panic::catch;
 use crate::built_in::Hooks;
 use crate::codec::legacy::committed_depth_max;
 use crate::codec::{self, COMMITTED_DEPTH_MAX};
 use crate::disk::{DiskMachine, StoreError};
 use crate::error::Refusal;
-use crate::migration::Conversion;
 use crate::replicable::Replicable;
 use crate::storage::Storage;
 use engine::access::User;
 use engine::state_machine::MachineName;
+use std::any::Any;
 use std::iter::successors;
 
 /// Whether a user who is no administrator may make an encoded request.
 pub(super) type Permits = fn(&User, &[u8]) -> bool;
+
+/// What a node needs of a [`Migration`](crate::Migration).
+#[derive(Clone, Copy)]
+pub(super) struct Conversion {
+    pub(super) older: fn() -> Build,
+    /// Takes the state out of the older type's store.
+    pub(super) convert: fn(&mut dyn Any) -> Box<dyn Backend>,
+}
 
 /// What a node needs to know of a build of the machine.
 #[derive(Clone, Copy)]
@@ -63,7 +70,8 @@ impl Build {
             name: M::Store::NAME,
             version: M::Store::VERSION,
             version_min: M::Store::VERSION_MIN,
-            conversion: M::CONVERSION,
+            conversion: M::UNTYPED_MIGRATION
+                .map(|it| *it.conversion.downcast_ref().expect("`from_older` has made it")),
             keeps_state: M::KEEPS_STATE,
             open_type: |storage| Ok(Box::new(Encoded::<M>(M::Store::open(storage)?))),
             validate,
@@ -75,14 +83,6 @@ impl Build {
             permits_query: |user, query| {
                 codec::decode_query(query).map_or(true, |it| M::Store::permits_query(user, &it))
             },
-        }
-    }
-
-    /// Opens the store. One in memory has the empty state of the [oldest version](Self::oldest_version).
-    pub(crate) fn open(self, storage: Storage) -> Result<Box<dyn Backend>, StoreError> {
-        match self.conversion {
-            Some(_) => Ok(Box::new(Migrating::new(self, self.oldest_version())?)),
-            None => (self.open_type)(storage),
         }
     }
 

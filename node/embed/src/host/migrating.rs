@@ -20,6 +20,16 @@ pub(super) struct Migrating {
     backend: Box<dyn Backend>,
 }
 
+impl Build {
+    /// Opens the store. One in memory has the empty state of the [oldest version](Self::oldest_version).
+    pub(crate) fn open(self, storage: Storage) -> Result<Box<dyn Backend>, StoreError> {
+        match self.conversion {
+            Some(_) => Ok(Box::new(Migrating::new(self, self.oldest_version())?)),
+            None => (self.open_type)(storage),
+        }
+    }
+}
+
 impl Migrating {
     /// With the empty state of `version`.
     pub(super) fn new(newest: Build, version: u8) -> Result<Self, StoreError> {

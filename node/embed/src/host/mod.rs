@@ -8,6 +8,7 @@ pub(crate) mod backend;
 mod build;
 mod capabilities;
 mod capture;
+mod conversion;
 pub(crate) mod fuzzing;
 pub(crate) mod link;
 mod migrating;

@@ -2,9 +2,8 @@
 
 use crate::codec;
 use crate::error::Error;
-use crate::handle::{command_reply, own_reply};
+use crate::handle::{command_reply, encode_command, own_reply};
 use crate::host::reply::DeferredReply;
-use crate::migration;
 use crate::replicable::Replicable;
 use client::Unknown;
 use sim::harness::{ClientStep, Round};
@@ -86,8 +85,7 @@ impl<M: Replicable> Caller<M> {
     /// # Errors
     /// It is refused, or its session has expired, so that its outcome is unknown.
     pub async fn command(&self, command: M::Command) -> Result<M::Reply, Error> {
-        let command =
-            migration::encode_command::<M>(&command).unwrap_or_else(|error| panic!("{error}"));
+        let command = encode_command::<M>(&command).unwrap_or_else(|error| panic!("{error}"));
         self.call(Operation::Command(command)).await?.with_bytes(command_reply)
     }
 
