@@ -10,6 +10,7 @@ use embed::{
 };
 use engine::access::Rights;
 use serde::{Deserialize, Serialize};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
@@ -348,9 +349,12 @@ async fn a_command_that_the_old_type_would_cut_short_waits_for_the_migration() {
 #[derive(Default, Serialize, Deserialize)]
 struct Picky(Plain);
 
+static PICKY_CONVERSIONS: AtomicU32 = AtomicU32::new(0);
+
 impl From<Plain> for Picky {
     fn from(old: Plain) -> Self {
         std::thread::sleep(Duration::from_millis(1_500));
+        PICKY_CONVERSIONS.fetch_add(1, Ordering::Relaxed);
         assert!(old.0.is_multiple_of(2));
         Self(old)
     }
@@ -391,7 +395,7 @@ async fn a_slow_trial_under_load_is_of_the_state_that_is_migrated() {
     old.stop().await.unwrap();
     let second = start(2).await;
     // Whether the total was even or not, both nodes serve.
-    tokio::time::sleep(Duration::from_secs(5)).await;
+    until("it has been tried", async || PICKY_CONVERSIONS.load(Ordering::Relaxed) > 0).await;
     let before = first.query(()).await.unwrap();
     until("commands go on", async || second.query(()).await.unwrap() > before + 10).await;
     assert!(load.try_join_next().is_none());
