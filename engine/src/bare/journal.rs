@@ -360,6 +360,8 @@ pub(super) struct Stored {
     /// `None` without a checkpoint.
     pub(super) lineage: Option<Lineage>,
     pub(super) snapshot: Option<Snapshot>,
+    /// The bytes at the end that are no whole write.
+    pub(super) torn_bytes: usize,
     /// The entries after the snapshot.
     pub(super) records: Vec<Record>,
 }
@@ -383,7 +385,7 @@ impl Stored {
                     (end..bytes.len()).all(|at| Header::read(seed, &bytes[at..]).is_none());
                 // The first write replaced the store atomically, so it cannot be torn.
                 return if is_last && offset > 0 {
-                    Ok(stored)
+                    Ok(Self { torn_bytes: bytes.len() - offset, ..stored })
                 } else {
                     Err(OpenError::Corrupt { offset })
                 };

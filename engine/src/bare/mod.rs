@@ -55,6 +55,7 @@ pub struct Core {
     /// The state in Raft's newest snapshot.
     snapshot: Bytes,
     outbox: Outbox,
+    torn_bytes: usize,
     /// Failures of requests.
     notices: VecDeque<Action<'static>>,
     /// Reads that have not been answered.
@@ -95,6 +96,7 @@ impl Core {
             journal,
             snapshot,
             outbox: Outbox::default(),
+            torn_bytes: stored.torn_bytes,
             notices: VecDeque::new(),
             read_count: 0,
             led_term: None,
@@ -322,6 +324,13 @@ impl Core {
             commit_index: self.raft.commit_index(),
             applied_index: self.applier.applied(),
         }
+    }
+
+    /// How many bytes [`open`](Self::open) has dropped from the end of the store. Only a power failure, or a crash amid a
+    /// write, explains any; the store still has them until the first [`Action::Replace`].
+    #[must_use]
+    pub fn torn_bytes(&self) -> usize {
+        self.torn_bytes
     }
 
     /// The members that messages go to, with their addresses: the newest in the log, committed or not.

@@ -50,6 +50,22 @@ fn each_missing_sync_is_found() {
 }
 
 #[test]
+fn a_driver_that_goes_on_after_an_error_of_its_disk_is_found() {
+    for failure in [
+        first_failure::<Mutant<{ mutants::RETRIED_SYNC }>>(),
+        first_failure::<Mutant<{ mutants::IGNORED_READ_ERROR }>>(),
+    ] {
+        assert!(failure.events.iter().any(|it| it.1.contains("goes on after")), "{failure}");
+    }
+}
+
+#[test]
+fn a_request_that_is_never_answered_is_found() {
+    let failure = first_failure::<Mutant<{ mutants::SILENT_FAILURES }>>();
+    assert!(failure.detail.contains("has not answered request"), "{failure}");
+}
+
+#[test]
 fn the_guide_shows_a_real_failure() {
     let failure = first_failure::<Mutant<{ mutants::NO_SYNC_BEFORE_RENAME }>>();
     assert!(include_str!("../../../docs/guide/raft-core.md").contains(&failure.to_string()));

@@ -9,13 +9,16 @@ pub(crate) const NO_LOG_SYNC: u8 = 0;
 pub(crate) const NO_SYNC_BEFORE_RENAME: u8 = 1;
 pub(crate) const NO_DIRECTORY_SYNC: u8 = 2;
 pub(crate) const PANIC: u8 = 3;
+pub(crate) const RETRIED_SYNC: u8 = 4;
+pub(crate) const IGNORED_READ_ERROR: u8 = 5;
+pub(crate) const SILENT_FAILURES: u8 = 6;
 
 /// The guide's driver, on a host that makes one mistake.
 pub(crate) struct Mutant<const MISTAKE: u8>(Node);
 
 impl<const MISTAKE: u8> Driver for Mutant<MISTAKE> {
     fn start(config: &Config, now: Micros, host: &mut impl Host) -> Result<Self> {
-        Node::start(config, now, host).map(Self)
+        Node::start(config, now, &mut Careless(host, MISTAKE)).map(Self)
     }
 
     fn step(&mut self, now: Micros, inputs: Vec<Input>, host: &mut impl Host) -> Result {
@@ -41,17 +44,22 @@ macro_rules! forward {
 
 impl<H: Host> Disk for Careless<'_, H> {
     forward! {
-        read(file: &str) -> Result<Vec<u8>>;
         write(file: &str, offset: u64, bytes: &[u8]) -> Result;
         set_len(file: &str, len: u64) -> Result;
         rename(from: &str, to: &str) -> Result;
         remove(file: &str) -> Result;
     }
 
+    fn read(&mut self, file: &str) -> Result<Vec<u8>> {
+        let bytes = self.0.read(file);
+        if self.1 == IGNORED_READ_ERROR { Ok(bytes.unwrap_or_default()) } else { bytes }
+    }
+
     fn sync(&mut self, file: &str) -> Result {
         match (self.1, file) {
             (NO_LOG_SYNC, "raft.log") | (NO_SYNC_BEFORE_RENAME, "raft.log.new") => Ok(()),
             (PANIC, "raft.log") => panic!("cannot sync {file}"),
+            (RETRIED_SYNC, _) => self.0.sync(file).or_else(|_| self.0.sync(file)),
             _ => self.0.sync(file),
         }
     }
@@ -68,8 +76,13 @@ impl<H: Host> Host for Careless<'_, H> {
         snapshot() -> Vec<u8>;
         restore(snapshot: &[u8]) -> Result;
         answer(token: Token);
-        fail(token: Token, outcome: Outcome);
         set_members(index: LogIndex, members: &Membership);
+    }
+
+    fn fail(&mut self, token: Token, outcome: Outcome) {
+        if self.1 != SILENT_FAILURES {
+            self.0.fail(token, outcome);
+        }
     }
 }
 

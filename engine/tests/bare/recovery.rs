@@ -2,6 +2,7 @@
 
 use crate::group::{Group, Member, config};
 use engine::bare::{Action, Core, Micros, NodeId, OpenError, Stopped, Token};
+use std::sync::Arc;
 
 /// The writes of a single voter: a snapshot of `a`, and then `b`, `c` and `d`.
 fn writes() -> Vec<Vec<u8>> {
@@ -222,4 +223,43 @@ fn a_write_with_copied_and_shared_parts_is_recovered_in_order() {
         group.run(1_000);
         assert!(group.at(1).state == expected);
     }
+}
+
+#[test]
+fn what_is_dropped_from_the_end_of_the_store_is_reported() {
+    let mut group = Group::new(2);
+    group.commit(b"a");
+    let mut writes = group.at(1).writes.clone();
+    let torn_bytes = |writes: &[Vec<u8>]| {
+        Core::open(&config(1, 2), writes.concat(), Micros::ZERO).expect("it opens").torn_bytes()
+    };
+    assert_eq!(torn_bytes(&writes), 0);
+    let last = writes.last_mut().expect("an append");
+    last.pop();
+    let len = last.len();
+    assert_eq!(torn_bytes(&writes), len);
+}
+
+#[test]
+fn the_bytes_of_the_store_are_freed_once_the_log_is_compacted() {
+    struct Owner(Arc<Vec<u8>>);
+    impl AsRef<[u8]> for Owner {
+        fn as_ref(&self) -> &[u8] {
+            &self.0
+        }
+    }
+    let mut group = Group::new(2);
+    for command in [b"a", b"b"] {
+        group.at(1).core.propose(Token(0), command).expect("it leads");
+    }
+    group.run(100);
+    let (now, stored) = (group.now, Arc::new(group.at(2).writes.concat()));
+    let bytes = bytes::Bytes::from_owner(Owner(stored.clone()));
+    group.at(2).core = Core::open(&config(2, 2), bytes, now).expect("it opens");
+    for _ in 0..3 {
+        group.commit(b"c");
+        group.at(2).core.compact();
+        group.run(100);
+    }
+    assert_eq!(Arc::strong_count(&stored), 1);
 }

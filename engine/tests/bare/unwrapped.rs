@@ -227,13 +227,15 @@ impl<const MISTAKE: u8> Unwrapped<MISTAKE> {
             self.store.records_from(self.applied.next()).take_while(|it| it.index() <= commit)
         {
             self.applied = record.index();
-            let own =
-                self.proposals.iter().find(|it| (it.0, it.1) == (record.index(), record.term()));
+            let place = (record.index(), record.term());
+            let own = self.proposals.extract_if(.., |it| (it.0, it.1) == place).next();
             if record.kind() == EntryKind::Commands {
                 host.apply(record.payload(), own.map(|it| it.2));
             }
         }
-        self.proposals.retain(|it| it.0 > self.applied);
+        let term = self.leading_term();
+        let abandoned = self.proposals.extract_if(.., |it| Some(it.1) != term);
+        abandoned.for_each(|it| host.fail(it.2, Outcome::Unknown));
         self.reads.extract_if(.., |it| it.0 <= self.applied).for_each(|it| host.answer(it.1));
         let previous = self.raft.snapshot().map_or(0, |meta| meta.last.index.0);
         if self.applied.0 >= previous + SNAPSHOT_ENTRIES

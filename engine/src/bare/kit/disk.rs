@@ -79,6 +79,15 @@ impl Directory {
         Some(())
     }
 
+    /// A sync fails: the writes that it was for are gone, so a second one succeeds without them.
+    pub(super) fn fail_sync(&mut self, name: &str) {
+        if let Some(at) = self.names.get(name) {
+            let File { cached, durable, unsynced } = &mut self.files[*at];
+            unsynced.clear();
+            cached.clone_from(durable);
+        }
+    }
+
     /// Gives a file another name, or none. Returns `None` if there is no such file.
     pub(super) fn rename(&mut self, from: &str, to: Option<&str>) -> Option<()> {
         let at = *self.names.get(from)?;

@@ -37,7 +37,7 @@ pub enum Check {
     LinearizableReads,
     /// A request gets at most one response, and a true one.
     Responses,
-    /// Once the faults end, all members reach the same state and serve requests.
+    /// Once the faults end, all members reach the same state, and answer every request that they have taken.
     Convergence,
     /// The driver never panics, and returns an error only when its disk does.
     NoErrors,

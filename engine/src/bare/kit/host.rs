@@ -1,6 +1,7 @@
 //! The [`Host`] that a driver gets in the kit. It can die in the middle of a step, at an operation on the disk.
 //!
-//! From then on the disk fails, and nothing else that the driver does has an effect. Next: `oracle`, which sees the rest.
+//! From then on the disk fails, and nothing else that the driver does has an effect. In some runs only that operation
+//! fails, and the driver lives on. Next: `oracle`, which sees the rest.
 
 use super::disk::{Directory, Edit};
 use super::oracle::{Oracle, Response, State};
@@ -22,6 +23,9 @@ pub(super) struct Hardware {
     pub(super) fuse: Option<u32>,
     /// The operation that did not.
     pub(super) died_before: Option<String>,
+    /// Whether the end of the fuse fails one operation instead, and which has failed in this step.
+    pub(super) survives: bool,
+    pub(super) failed: Option<String>,
 }
 
 pub(super) struct SimulatedHost<'a, 'b> {
@@ -40,7 +44,14 @@ impl SimulatedHost<'_, '_> {
         (operation, file): (&str, &str),
         perform: impl FnOnce(&mut Directory) -> Option<T>,
     ) -> Result<T> {
-        let Hardware { directory, fuse, died_before, .. } = &mut *self.hardware;
+        let Hardware { directory, fuse, died_before, survives, failed, .. } = &mut *self.hardware;
+        if *fuse == Some(0) && *survives {
+            if operation == "sync" {
+                directory.fail_sync(file);
+            }
+            (*fuse, *failed) = (None, Some(format!("{operation}({file})")));
+            return Err("input/output error".into());
+        }
         if *fuse == Some(0) {
             died_before.get_or_insert_with(|| format!("{operation}({file})"));
             return Err("the node has crashed".into());

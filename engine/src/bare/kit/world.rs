@@ -5,7 +5,7 @@
 use super::failure::{Check, Failure, Report};
 use super::host::{Hardware, SimulatedHost};
 use super::network::Network;
-use super::oracle::{Oracle, Response, State, command, list};
+use super::oracle::{Oracle, Request, Response, State, command, list};
 use crate::bare::action::MemberChange;
 use crate::bare::config::Config;
 use crate::bare::ports::{Driver, Input, Result};
@@ -39,6 +39,8 @@ struct Node<D> {
     resumes_at: Micros,
     /// Each incarnation's clock starts at zero.
     started_at: Micros,
+    /// Earlier requests went to an earlier incarnation.
+    first_request: usize,
     /// This incarnation's first messages.
     received: Vec<Vec<u8>>,
 }
@@ -74,10 +76,11 @@ impl<'a, D: Driver> World<'a, D> {
                 ..shared.clone()
             },
             driver: None,
-            hardware: Hardware::default(),
+            hardware: Hardware { survives: seed % 3 == 2, ..Hardware::default() },
             inbox: Vec::new(),
             resumes_at: Micros::ZERO,
             started_at: Micros::ZERO,
+            first_request: 0,
             received: Vec::new(),
         };
         let nodes = (1..=voters + SPARES).map(node).collect();
@@ -168,6 +171,12 @@ impl<'a, D: Driver> World<'a, D> {
             let is_power_lost = self.rng.random_ratio(3, 4);
             return self.crash(at, is_power_lost, &format!(" before {operation}"));
         }
+        if let Some(operation) = hardware.failed.take() {
+            if let Ok(Err(_)) = result {
+                return self.crash(at, false, &format!(" at an error of {operation}"));
+            }
+            self.oracle.note(format!("node {node} goes on after an error of {operation}"));
+        }
         match result {
             Ok(Ok(None)) => {}
             Ok(Ok(Some(term))) => self.oracle.on_leading(node, term),
@@ -187,6 +196,7 @@ impl<'a, D: Driver> World<'a, D> {
         let node = &mut self.nodes[at];
         (node.driver, node.hardware.fuse, node.hardware.state) = (None, None, State::default());
         node.inbox.clear();
+        node.first_request = self.oracle.requests.len();
         let longest = if self.rng.random() { 20_000 } else { 600_000 };
         node.resumes_at = self.oracle.now + Micros(self.rng.random_range(0..longest));
         if is_power_lost {
@@ -307,7 +317,10 @@ impl<'a, D: Driver> World<'a, D> {
                 self.wait(until, "no command is acknowledged".into());
                 continue;
             };
-            let Some((at, problem)) = self.find_straggler(first + first_read) else { return };
+            let straggler = self.find_straggler(first + first_read);
+            let Some((at, problem)) = straggler.or_else(|| self.find_unanswered(first)) else {
+                return;
+            };
             self.request(at, true);
             self.wait(until, problem);
         }
@@ -329,6 +342,17 @@ impl<'a, D: Driver> World<'a, D> {
                     reads.any(|it| it.node == node && it.response == Some(Response::Done));
                 (!has_read).then(|| (at, format!("node {node} answers no read")))
             }
+        })
+    }
+
+    /// A member whose incarnation has left a request before `end` unanswered.
+    fn find_unanswered(&self, end: usize) -> Option<(usize, String)> {
+        let Oracle { members: (_, members), requests, .. } = &self.oracle;
+        let mut waiting = requests[..end].iter().enumerate().filter(|it| it.1.response.is_none());
+        waiting.find_map(|(id, Request { node, .. })| {
+            let at = node.0 as usize - 1;
+            (members.contains(*node) && id >= self.nodes[at].first_request)
+                .then(|| (at, format!("node {node} has not answered request {id}")))
         })
     }
 
