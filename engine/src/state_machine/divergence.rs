@@ -43,6 +43,8 @@ pub(crate) struct Judge {
     digests: BTreeMap<NodeId, VecDeque<StateDigest>>,
     /// For each member: the last entry at which it was judged, and whether it agreed with the majority.
     verdicts: BTreeMap<NodeId, (LogIndex, bool)>,
+    /// The latest digests that a majority has had. They are final: a member that restarts may send another.
+    majorities: VecDeque<StateDigest>,
     /// The last entries with and without a majority.
     agreed_at: LogIndex,
     disputed_at: LogIndex,
@@ -71,18 +73,24 @@ impl Judge {
             voters.iter().filter_map(|node| checksums.get(node).copied()).collect();
         let is_majority =
             |sum: &&u64| 2 * votes.iter().filter(|other| other == sum).count() > voters.len();
-        let Some(majority) = votes.iter().find(is_majority) else {
+        let known = self.majorities.iter().find(|it| (it.index, it.version) == (index, version));
+        let known = known.map(|it| it.checksum);
+        let Some(majority) = known.or_else(|| votes.iter().find(is_majority).copied()) else {
             // A node that has just joined knows no voters yet.
             if votes.len() == voters.len() && !voters.is_empty() && index >= self.disputed_at {
                 (self.disputed_at, self.disputed) = (index, checksums);
             }
             return;
         };
+        if known.is_none() {
+            self.majorities.push_front(StateDigest { checksum: majority, ..digest });
+            self.majorities.truncate(DIGESTS_KEPT);
+        }
         self.agreed_at = self.agreed_at.max(index);
         for (node, checksum) in checksums {
             let verdict = self.verdicts.entry(node).or_insert((index, true));
             if verdict.0 <= index {
-                *verdict = (index, checksum == *majority);
+                *verdict = (index, checksum == majority);
             }
         }
     }
@@ -138,6 +146,13 @@ mod tests {
         let silent = [&first[..], &[(1, 20, 1, 8), (2, 20, 1, 8)]].concat();
         assert_eq!(judged(3, &silent).diverged, named.diverged);
         assert_eq!(judged(3, &[&silent[..], &[(3, 20, 1, 8), first[0]]].concat()).diverged, []);
+    }
+
+    #[test]
+    fn a_member_that_changes_its_digest_overturns_no_verdict() {
+        let report = judged(3, &[(1, 9, 1, 7), (2, 9, 1, 7), (3, 9, 1, 0xbad), (2, 9, 1, 0xbad)]);
+        assert_eq!(report.confirmed_at, LogIndex(9));
+        assert_eq!(report.diverged, [(NodeId(2), LogIndex(9)), (NodeId(3), LogIndex(9))]);
     }
 
     #[test]
