@@ -733,6 +733,12 @@ impl<S: StateMachine> Replica<S> {
         self.engine.member_holding_back_machine(now)
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_trying_migration(&self) -> bool {
+        self.engine.is_trying_migration()
+    }
+
     /// The term of an entry, if it is in the log.
     #[must_use]
     pub fn term_at(&self, index: LogIndex) -> Option<Term> {

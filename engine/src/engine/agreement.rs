@@ -215,6 +215,10 @@ impl<S: StateMachine> Engine<S> {
         self.machine_versions_of_others(now).find(|it| it.1 <= agreed).map(|(node, _)| node)
     }
 
+    pub(crate) fn is_trying_migration(&self) -> bool {
+        self.agreeing.is_trying_migration
+    }
+
     /// Whether a command would be checked by one version of the machine, and applied by the next.
     pub(super) fn is_migration_pending(&self) -> bool {
         self.agreeing.is_trying_migration || self.agreeing.migration > self.applied_index

@@ -1,6 +1,7 @@
 //! Makes one thing of both kinds of machine: one in memory is served as a store that keeps nothing.
 
 use crate::built_in::{BuiltIn, Hooks};
+use crate::codec::dropped::dropped_field;
 use crate::codec::fingerprint::{Fingerprint, check_lossless};
 use crate::codec::{self, STATE_DEPTH_MAX};
 use crate::context::CommandContext;
@@ -43,9 +44,6 @@ pub trait Replicable: 'static {
     fn in_memory(_: &Self::Store) -> Option<&dyn MemoryState> {
         None
     }
-    /// The snapshot that is restored next is of this version.
-    #[doc(hidden)]
-    fn expect_version(_: &mut Self::Store, _: u8) {}
     #[doc(hidden)]
     fn built_in_of(_: &mut Self::Store) -> Option<&mut dyn BuiltIn> {
         None
@@ -86,10 +84,6 @@ impl<M: Machine> Replicable for M {
         Some(store)
     }
 
-    fn expect_version(store: &mut InMemory<M>, version: u8) {
-        store.is_restoring_older = version < M::VERSION && M::BUILT_IN_HOOKS.is_none();
-    }
-
     fn built_in_of(store: &mut InMemory<M>) -> Option<&mut dyn BuiltIn> {
         store.state.built_in_mut()
     }
@@ -101,7 +95,8 @@ pub struct InMemory<M> {
     pub(crate) state: M,
     /// The snapshot that is being restored, so far.
     restored: Vec<u8>,
-    is_restoring_older: bool,
+    /// Its empty chunks.
+    empty_chunks: usize,
 }
 
 /// What can be done with a whole state at once.
@@ -114,7 +109,7 @@ pub trait MemoryState {
 
 impl<M: Machine> InMemory<M> {
     pub(crate) fn new(state: M) -> Self {
-        Self { state, restored: Vec::new(), is_restoring_older: false }
+        Self { state, restored: Vec::new(), empty_chunks: 0 }
     }
 
     fn save(&self) -> Result<Vec<u8>, String> {
@@ -130,11 +125,13 @@ impl<M: Machine> InMemory<M> {
     }
 }
 
-fn chunks(snapshot: Vec<u8>) -> Records<Chunk> {
+/// A custom state begins with an empty chunk for each version of its writer after the first. Release 0.1.3 skips those.
+fn chunks<M: Machine>(snapshot: Vec<u8>) -> Records<Chunk> {
+    let versions = if M::BUILT_IN_HOOKS.is_some() { 1..1 } else { 1..M::VERSION };
     let mut rest = Bytes::from(snapshot);
-    Box::new(std::iter::from_fn(move || {
+    Box::new(versions.map(|_| Ok(Chunk::default())).chain(std::iter::from_fn(move || {
         (!rest.is_empty()).then(|| Ok(Chunk(rest.split_to(rest.len().min(CHUNK_BYTES)))))
-    }))
+    })))
 }
 
 impl<M: Machine> MemoryState for InMemory<M> {
@@ -156,7 +153,7 @@ impl<M: Machine> MemoryState for InMemory<M> {
         }
         let snapshot = self.save()?;
         Self::load(&snapshot)?;
-        Ok(chunks(snapshot))
+        Ok(chunks::<M>(snapshot))
     }
 }
 
@@ -190,7 +187,7 @@ impl<M: Machine> DiskMachine for InMemory<M> {
     }
 
     fn snapshot(&self) -> Result<Records<Chunk>, StoreError> {
-        Ok(chunks(self.save()?))
+        Ok(chunks::<M>(self.save()?))
     }
 
     fn clear(&mut self) -> Result<(), StoreError> {
@@ -200,22 +197,26 @@ impl<M: Machine> DiskMachine for InMemory<M> {
 
     fn restore(&mut self, Chunk(bytes): Chunk) -> Result<(), StoreError> {
         self.restored.extend_from_slice(&bytes);
+        self.empty_chunks += usize::from(bytes.is_empty());
         Ok(())
     }
 
     fn finish_restore(&mut self) -> Result<(), StoreError> {
         let snapshot = std::mem::take(&mut self.restored);
+        self.state = Self::load(&snapshot)
+            .map_err(|why| format!("the snapshot does not decode as this build's state: {why}"))?;
         // Only an older build may skip a field: one that a newer build has added, and does not use yet.
-        if let Some(field) =
-            self.is_restoring_older.then(|| codec::dropped::dropped_field::<M>(&snapshot)).flatten()
+        let is_from_newer = std::mem::take(&mut self.empty_chunks) >= M::VERSION.into();
+        if !is_from_newer
+            && M::BUILT_IN_HOOKS.is_none()
+            && let Some(field) = dropped_field(&snapshot, &self.save()?)
         {
             return Err(format!(
-                "the snapshot has the field `{field}`, which this build would drop; to rename or remove a field, use a migration"
+                "the snapshot has the field `{field}`, which this build would drop; to rename or remove a field, use a \
+                 migration. If it is from a build that was rolled back, start the old build, send a command, and take a backup from this node"
             )
             .into());
         }
-        self.state = Self::load(&snapshot)
-            .map_err(|why| format!("the snapshot does not decode as this build's state: {why}"))?;
         Ok(())
     }
 

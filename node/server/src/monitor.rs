@@ -24,6 +24,7 @@ pub const LEADER_UNREACHABLE: &str =
     "the node gets no answer from the leader; can it connect to the other members?";
 /// Why a node is not ready whose state machine hangs.
 pub const MACHINE_STALLED: &str = "a call of the state machine has exceeded stall_timeout; restart the node if it does not return";
+const TRYING_MIGRATION: &str = "the node is trying the migration of its state machine; if that does not end, roll the node back";
 const BOOTSTRAPPING: &str =
     "the node knows no leader: its first start waits for all initial members; see its log";
 /// The most probes that wait for the loop; further ones wait to be taken.
@@ -148,6 +149,7 @@ impl Monitored {
             let Ok(answer) = self.probes.try_recv() else { return };
             let readiness = match check_replica(now, replica, self.recorder.condition.is_caught_up)
             {
+                _ if replica.is_trying_migration() => Err(TRYING_MIGRATION.to_owned()),
                 _ if replica.machine_health().is_stalled => Err(MACHINE_STALLED.to_owned()),
                 Ok(_) if !self.is_leader_link_up => Err(LEADER_UNREACHABLE.to_owned()),
                 other => other.map(drop),

@@ -7,7 +7,7 @@
 //! | watch | 1, the checksum of the reply that the watcher knows as a `u64`, and the query's value |
 //! | watch, since level 9 | also 2, and the same with the fingerprint of the reply |
 //! | reply | a [`TypedReply`], or nothing for a no-op; in a frame, when it is sent or remembered |
-//! | snapshot | the agreed version, a frame for each record, and an empty frame |
+//! | snapshot | the agreed version, a frame for each record, and an empty frame; see `replicable` for the records of a state in memory |
 //!
 //! A frame is a little-endian `u32` and so many bytes.
 

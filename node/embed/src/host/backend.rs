@@ -159,8 +159,8 @@ impl<M: Replicable> Backend for Encoded<M> {
         })
     }
 
-    fn clear(&mut self, version: u8) -> Result<(), StoreError> {
-        self.0.clear().map(|()| M::expect_version(&mut self.0, version))
+    fn clear(&mut self, _: u8) -> Result<(), StoreError> {
+        self.0.clear()
     }
 
     fn restore(&mut self, record: &[u8]) -> Result<(), StoreError> {

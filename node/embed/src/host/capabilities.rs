@@ -13,8 +13,10 @@ use engine::state_machine::unstable::{Checkpointing, Detached};
 use engine::time::Micros;
 use std::sync::Arc;
 
-/// How long after a failed trial of a migration the next begins. Commands may have repaired the state meanwhile.
+/// How long after a failed trial of a migration the next begins, at least, and as a multiple of its duration. Commands may
+/// have repaired the state meanwhile.
 const TRIAL_RETRY_DELAY: Micros = Micros::from_secs(30);
+const TRIAL_RETRY_FACTOR: u64 = 100;
 
 impl Hosted {
     /// Any type from the agreed version on may be the one that runs the request, so each has to permit it.
@@ -67,16 +69,21 @@ impl Detached<DeferredReply> for Hosted {
             return Some(true);
         }
         match self.trial.as_ref().map(|(begun_at, result)| (now.since(*begun_at), result.get())) {
-            Some((age, Some(false))) if age < TRIAL_RETRY_DELAY => Some(false),
-            _ if !is_settled => None,
-            Some((_, None)) => None,
-            Some((_, Some(true))) => self.trial.take().map(|_| true),
-            Some((_, Some(false))) | None => {
+            Some((span, Some(false))) => {
+                self.trial = None;
+                self.next_trial_at =
+                    now + TRIAL_RETRY_DELAY.max(Micros(span.0 * TRIAL_RETRY_FACTOR));
+                Some(false)
+            }
+            None if now < self.next_trial_at => Some(false),
+            Some((_, Some(true))) if is_settled => self.trial.take().map(|_| true),
+            None if is_settled => {
                 let (_, result) = self.trial.insert((now, Arc::default()));
                 let job = Job::TryMigration(result.clone());
                 self.push_read(job);
                 None
             }
+            Some(_) | None => None,
         }
     }
 

@@ -64,7 +64,7 @@ impl Backend for Migrating {
 
     fn clear(&mut self, version: u8) -> Result<(), StoreError> {
         *self = Self::new(self.newest, version)?;
-        self.backend.clear(version)
+        Ok(())
     }
 
     fn advance(

@@ -89,8 +89,9 @@ pub(crate) struct Hosted {
     state_version: u8,
     /// The last entry that has begun since the state was opened or restored.
     last_entry: Option<LogIndex>,
-    /// On a leader: when the last trial of a migration began, and whether it has succeeded.
+    /// On a leader: when the last trial of a migration began, and whether it has succeeded. A command voids it.
     trial: Option<(Micros, Arc<OnceLock<bool>>)>,
+    next_trial_at: Micros,
     /// Whether the state was [ahead](Self::is_state_ahead) when the last snapshot began. An older build could not read it.
     is_snapshot_ahead: bool,
     /// As of this turn.
@@ -124,6 +125,7 @@ impl Hosted {
             state_version: build.oldest_version(),
             last_entry: None,
             trial: None,
+            next_trial_at: Micros::ZERO,
             is_snapshot_ahead: false,
             state_bytes: None,
             enforces_quota: false,
@@ -163,11 +165,6 @@ impl Hosted {
             self.state_version.max(self.build.oldest_version())
         );
         self.link.exchange().failure.get_or_insert(why);
-    }
-
-    /// The state changes. A failure is kept, because it delays the next trial.
-    fn forget_trial_unless_failed(&mut self) {
-        self.trial.take_if(|(_, result)| result.get() != Some(&false));
     }
 
     fn flush(&mut self) {
@@ -313,7 +310,7 @@ impl StateMachine for Hosted {
         if self.is_state_ahead() {
             self.refuse_older("a command", context.version);
         }
-        self.forget_trial_unless_failed();
+        self.trial = None;
         let reply = DeferredReply::pending();
         let commands = &mut self.batch.get_mut().commands;
         let place = commands.len()..commands.len() + command.len();
@@ -368,7 +365,7 @@ impl StateMachine for Hosted {
         self.link.exchange().capture.reset();
         (self.restore_stage, self.blocked_at) = (RestoreStage::Version, None);
         self.last_entry = None;
-        self.forget_trial_unless_failed();
+        self.trial = None;
         true
     }
 

@@ -10,7 +10,7 @@ const PACE_WHEN_FULL: (u64, u64) = (1_000, 20_000);
 #[derive(Default)]
 pub(super) struct StateSize {
     bytes: u64,
-    bytes_max: u64,
+    pub(super) bytes_max: u64,
     /// The size of the commands since the last pass.
     pub(super) growth: u64,
     measured_at: Hlc,
@@ -20,6 +20,11 @@ pub(super) struct StateSize {
 impl StateSize {
     pub(super) fn begin_entry(&mut self, now: Hlc, bytes_max: u64) {
         (self.now, self.bytes_max) = (now, bytes_max);
+    }
+
+    /// Another state has taken its place.
+    pub(super) fn expire(&mut self) {
+        self.measured_at = Hlc::ZERO;
     }
 
     fn due_at(&self) -> Option<Hlc> {

@@ -4,8 +4,9 @@ use super::backend::Encoded;
 use super::reply::describe_reply;
 use super::*;
 use crate::replicable::InMemory;
-use crate::{LeaseId, MapCommand, MapQuery, MapReply, ReplicatedMap};
+use crate::{LeaseId, Machine, MapCommand, MapQuery, MapReply, Migration, ReplicatedMap, Storage};
 use engine::ids::Term;
+use serde::{Deserialize, Serialize};
 
 type Map = ReplicatedMap<u64, u64>;
 
@@ -117,6 +118,85 @@ fn all_entries_that_are_due_expire_at_once() {
     machine.submit();
     machine.wait();
     assert_eq!(words(&reply), "Removed(false)");
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Count<const VERSION: u8>(u8, Vec<Option<Option<u8>>>);
+
+impl From<Count<1>> for Count<2> {
+    fn from(old: Count<1>) -> Self {
+        assert!(old.0 != 1, "this state cannot be migrated");
+        // MessagePack has no `Some(None)`.
+        Self(old.0, vec![Some((old.0 != 3).then_some(0)); 10])
+    }
+}
+
+macro_rules! count {
+    ($version:literal, $migration:expr) => {
+        impl Machine for Count<$version> {
+            const NAME: &str = "count";
+            const VERSION: u8 = $version;
+            const VERSION_MIN: u8 = $version;
+            const MIGRATION: Option<Migration<Self>> = $migration;
+            type Command = ();
+            type Query = ();
+            type Reply = ();
+
+            fn apply(&mut self, _: CommandContext, (): ()) {
+                self.0 += 1;
+            }
+
+            fn query(&self, (): ()) {}
+        }
+    };
+}
+
+count!(1, None);
+count!(2, Some(Migration::from_older::<Count<1>>()));
+
+fn counting() -> Hosted {
+    let build = Build::of::<Count<2>>();
+    let backend = build.open(Storage::unused()).expect("it has no store");
+    Hosted::new(backend, build, Bounds::DEFAULT).expect("it has no store")
+}
+
+#[test]
+fn a_trial_holds_only_for_the_state_that_it_has_seen() {
+    let mut machine = counting();
+    machine.advance(AT.index, AT.log_time);
+    machine.submit();
+    machine.wait();
+    let command = codec::encode_command(1, &()).expect("a unit");
+    let ask = |machine: &mut Hosted, is_settled, seconds| {
+        let answer = machine.can_migrate(2, is_settled, Micros::from_secs(seconds));
+        machine.submit();
+        assert_eq!(machine.progress().filter(|_| answer.is_none()), None, "a trial is no stall");
+        machine.wait();
+        answer
+    };
+    assert_eq!([false, false, true, false].map(|it| ask(&mut machine, it, 0)), [None; 4]);
+    machine.apply(AT, &command);
+    assert_eq!([0, 40].map(|it| ask(&mut machine, true, it)), [None, Some(false)]);
+    machine.apply(AT, &command);
+    assert_eq!(ask(&mut machine, true, 4_039), Some(false), "commands go on after a slow failure");
+    assert_eq!([4_040, 4_040].map(|it| ask(&mut machine, true, it)), [None, Some(true)]);
+}
+
+#[test]
+fn a_trial_fails_if_the_result_cannot_be_stored() {
+    for (count, bytes_max, can_migrate) in
+        [(2, u64::MAX, true), (3, u64::MAX, false), (2, 1, false)]
+    {
+        let mut machine = counting();
+        machine.context.state_bytes_max = bytes_max;
+        machine.advance(AT.index, AT.log_time);
+        (0..count)
+            .for_each(|_| drop(machine.apply(AT, &codec::encode_command(1, &()).expect("a unit"))));
+        assert_eq!(machine.can_migrate(2, true, Micros::ZERO), None);
+        machine.submit();
+        machine.wait();
+        assert_eq!(machine.can_migrate(2, true, Micros::ZERO), Some(can_migrate), "{count}");
+    }
 }
 
 fn newest() -> Hosted {

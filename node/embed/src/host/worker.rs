@@ -150,10 +150,23 @@ impl Worker {
             Job::Migrate(index, version) => {
                 self.watches.changes += 1;
                 if self.backend.migrate(index, version)? {
+                    self.size.expire();
                     self.followers.retain_mut(|it| it.on_replaced(LocalError::Migrated));
                 }
             }
-            Job::TryMigration(result) => _ = result.set(self.newest_store().is_ok()),
+            Job::TryMigration(result) => {
+                tracing::info!(
+                    "trying the migration on a copy of the state; commands and queries wait"
+                );
+                let tried =
+                    catch(|| self.try_migration()).unwrap_or_else(|panic| Err(panic.into()));
+                if let Err(error) = &tried {
+                    tracing::error!(
+                        "the members keep the old version, because the migration would fail: {error}"
+                    );
+                }
+                result.get_or_init(|| tried.is_ok());
+            }
             Job::Query(query, slot) => {
                 // A query changes nothing, so a panic concerns its caller alone.
                 let reply = catch(|| self.backend.query(&query))
@@ -200,6 +213,22 @@ impl Worker {
         Ok(())
     }
 
+    /// Converts a copy of the state, and checks that the result can be stored.
+    fn try_migration(&self) -> Result<(), StoreError> {
+        let Some(copy) = self.backend.converted_copy()? else { return Ok(()) };
+        drop(copy.snapshot(true)?);
+        let bytes_of = |it: &dyn Backend| it.in_memory().map_or(0, |it| it.fingerprint().bytes);
+        let (bytes, bytes_max) = (bytes_of(&*copy), self.size.bytes_max);
+        if bytes >= bytes_max && bytes > bytes_of(&*self.backend) {
+            return Err(format!(
+                "the state would grow to {bytes} bytes, and state_bytes_max is {bytes_max}; raise that with \
+                 `posthaste settings set`"
+            )
+            .into());
+        }
+        Ok(())
+    }
+
     /// The store as the type that the program knows.
     fn newest_store(&mut self) -> Result<&dyn Any, LocalError> {
         if self.restoring.is_some() {
@@ -210,9 +239,7 @@ impl Worker {
             let copy = catch(|| self.backend.converted_copy()).unwrap_or_else(|it| Err(it.into()));
             self.converted = copy.transpose().map(|copy| {
                 copy.map_err(|error| {
-                    tracing::error!(
-                        "the migration fails on the present state, so the members keep the old version: {error}"
-                    );
+                    tracing::error!("the state cannot be converted for a local read: {error}");
                     LocalError::Unconvertible
                 })
             });

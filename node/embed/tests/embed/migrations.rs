@@ -9,6 +9,7 @@ use embed::{
     Replicable, Secret, User, replicate,
 };
 use engine::access::Rights;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -241,16 +242,16 @@ async fn a_build_without_old_code_writes_no_snapshot_before_its_version_is_agree
     assert_eq!(hosts.start::<v1::Ledger>(1, 2).await.command(deposit(1)).await, Ok(1));
 }
 
-/// Version 2 renames a field without a migration, and would begin empty.
+/// Renames a field without a migration, and would begin empty.
 #[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-struct Renamed {
+struct Renamed<const VERSION: u8> {
+    #[serde(default)]
     accounts: std::collections::BTreeMap<String, u32>,
 }
 
-impl Machine for Renamed {
+impl<const VERSION: u8> Machine for Renamed<VERSION> {
     const NAME: &str = "ledger";
-    const VERSION: u8 = 2;
+    const VERSION: u8 = VERSION;
     type Command = ();
     type Query = ();
     type Reply = ();
@@ -267,9 +268,61 @@ async fn a_build_that_would_drop_a_stored_field_does_not_start() {
     first.command(deposit(7)).await.unwrap();
     first.backup(hosts.home.path().join("backup")).await.unwrap();
     first.stop().await.unwrap();
-    let error = replicate::<Renamed>(hosts.data(1)).start().await.unwrap_err().to_string();
-    assert!(error.contains("the field `balances`, which this build would drop"), "{error}");
+    let raised = replicate::<Renamed<2>>(hosts.data(1)).start().await.unwrap_err();
+    let forgotten = replicate::<Renamed<1>>(hosts.data(1)).start().await.unwrap_err();
+    for error in [raised, forgotten].map(|it| it.to_string()) {
+        assert!(error.contains("the field `balances`, which this build would drop"), "{error}");
+    }
     assert_eq!(hosts.start::<v1::Ledger>(1, 1).await.command(deposit(1)).await, Ok(8));
+}
+
+/// A version 2 with a new field `F`.
+#[derive(Default, Serialize, Deserialize)]
+struct Tried<F> {
+    #[serde(flatten)]
+    ledger: v1::Ledger,
+    #[serde(flatten)]
+    field: F,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct WithMode {
+    #[serde(default)]
+    mode: [u8; 1],
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct WithNothing {}
+
+impl<F: Default + Serialize + DeserializeOwned + Send + 'static> Machine for Tried<F> {
+    const NAME: &str = "ledger";
+    const VERSION: u8 = 2;
+    type Command = ();
+    type Query = ();
+    type Reply = ();
+
+    fn apply(&mut self, _: CommandContext, (): ()) {}
+
+    fn query(&self, (): ()) {}
+}
+
+#[tokio::test]
+async fn a_backup_with_the_old_build_removes_the_field_of_a_build_that_was_rolled_back() {
+    async fn back_up_and_stop<M: Replicable>(node: Node<M>) {
+        all_have_met(&node).await;
+        node.catch_up().await.unwrap();
+        node.client().admin().backup(node.id(), |_| Ok(()), drop).await.unwrap();
+        node.stop().await.unwrap();
+    }
+    let hosts = Hosts::new();
+    let _old = hosts.start::<v1::Ledger>(2, 2).await;
+    back_up_and_stop(hosts.start::<Tried<WithMode>>(1, 2).await).await;
+    let refusal = refusal_of::<Tried<WithNothing>>(&hosts).await;
+    assert!(refusal.contains("`mode`") && refusal.contains("take a backup"), "{refusal}");
+    let rolled_back = hosts.start::<v1::Ledger>(1, 2).await;
+    rolled_back.command(deposit(1)).await.unwrap();
+    back_up_and_stop(rolled_back).await;
+    hosts.start::<Tried<WithNothing>>(1, 2).await.catch_up().await.unwrap();
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -394,6 +447,12 @@ async fn a_slow_trial_under_load_is_of_the_state_that_is_migrated() {
     }
     old.stop().await.unwrap();
     let second = start(2).await;
+    until("the leader says that it is trying", async || {
+        let why = [first.monitor().readiness().await, second.monitor().readiness().await];
+        why.iter()
+            .any(|it| it.as_ref().is_err_and(|it| it.to_string().contains("trying the migration")))
+    })
+    .await;
     // Whether the total was even or not, both nodes serve.
     until("it has been tried", async || PICKY_CONVERSIONS.load(Ordering::Relaxed) > 0).await;
     let before = first.query(()).await.unwrap();

@@ -100,7 +100,36 @@ impl Machine for Renamed {
 #[test]
 fn a_renamed_field_without_a_migration_is_found() {
     let report = report_of::<Renamed>();
-    assert!(report.contains("missing field `balances`") && report.contains("needs a migration"));
+    assert!(report.contains("`balances`") && report.contains("use a migration"));
+}
+
+/// Version 2 writes a field in a form that version 1 cannot read.
+#[derive(Default, Debug, Serialize, Deserialize)]
+struct Retyped {
+    balances: BTreeMap<String, f64>,
+}
+
+impl Machine for Retyped {
+    const NAME: &str = "ledger";
+    const VERSION: u8 = 2;
+    type Command = (String, u32);
+    type Query = ();
+    type Reply = u32;
+
+    fn apply(&mut self, _: CommandContext, (account, cents): (String, u32)) -> u32 {
+        let balance = self.balances.entry(account).or_default();
+        *balance += f64::from(cents);
+        *balance as u32
+    }
+
+    fn query(&self, (): ()) -> u32 {
+        0
+    }
+}
+
+#[test]
+fn a_changed_type_without_a_migration_is_found_by_an_older_node() {
+    assert!(report_of::<Retyped>().contains("that needs a migration"));
 }
 
 /// Version 2 counts deposits in place, from version `FROM` on.
