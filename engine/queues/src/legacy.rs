@@ -199,5 +199,7 @@ old_rules! {
         dates_move_with_log_time,
         /// No timer advances the clock of deduplication keys.
         key_clock_has_no_timer,
+        /// The calls of all tasks in a queue share their deduplication keys.
+        tasks_share_keys,
     }
 }

@@ -83,6 +83,7 @@ pub use protocol::schedule::ScheduleAction;
 pub use protocol::schedule::{
     SCHEDULE_HEADER, ScheduleInfo, ScheduleSettings, TICK_HEADER, TickError,
 };
+pub use protocol::send_key::{SQS_DEDUPLICATION_HEADER, TASK_HEADER};
 #[doc(hidden)]
 pub use protocol::settings::Setting;
 pub use protocol::settings::{QueueSettings, Retention};

@@ -276,6 +276,7 @@ impl Queues {
             }
             Ok(AcrossQueues::Transaction(it))
                 if !self.state.legacy.has_level(LEVEL_DELIVERY_CONTRACT) && it.needs_level_9()
+                    || !self.state.legacy.has_level(LEVEL_SAFE_DEFAULTS) && it.needs_level_11()
                     || !self.state.legacy.has_level(LEVEL_DROPPED_MESSAGES)
                         && it.put.iter().any(PutView::is_body_unreadable) =>
             {

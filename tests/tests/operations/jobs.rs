@@ -102,3 +102,49 @@ fn level_8_answers_as_its_release_does() {
         assert_eq!(it.queues.feeder.apply(&command), Reply::Invalid(Invalid::Undecodable));
     }
 }
+
+#[test]
+fn a_deferred_delivery_does_not_count_and_lets_the_others_pass() {
+    let mut it = Subject::with(|it| it.retention.max_deliveries = Some(1));
+    it.send_each([plain(), plain()]);
+    let defer = Settlement::Defer { delay_millis: 50 };
+    let held = it.receive(1).1[0];
+    assert_eq!(it.settle(held, defer), Settled::Done);
+    assert_eq!(it.receive(9).0, [1]);
+    it.queues.wait(50);
+    let (numbers, _, details) = it.receive(9);
+    assert_eq!((numbers, details[0].delivered.attempt), (vec![0], 1));
+
+    let mut old = Subject::at(10, |_| ());
+    let mut transaction = (Transaction::default(), Vec::new());
+    transaction.0.settle.push(("q".into(), held, defer));
+    transaction.0.encode_into(&mut transaction.1);
+    let operation = encoded(&Operation::new("q", Action::Settle(vec![(held, defer)])));
+    for command in [operation, transaction.1] {
+        assert_eq!(old.queues.feeder.apply(&command), Reply::Invalid(Invalid::Undecodable));
+    }
+}
+
+#[test]
+fn a_key_deduplicates_the_calls_of_one_task_and_older_keys_count_for_all() {
+    let mut it = Subject::at(10, |_| ());
+    let mut number = 0;
+    let mut is_duplicate = |it: &mut Subject, key: &str, headers: &[(&str, &str)]| {
+        number += 1;
+        let mut call = message("q", number);
+        call.headers = headers.iter().map(|it| (it.0.into(), it.1.into())).collect();
+        let sent = it.act("q", Action::Send(vec![(call, plain().keyed(key, 1_000))]));
+        let Outcome::Sent(sent) = sent else { panic!("{sent:?}") };
+        sent[0].sent.duplicate
+    };
+    let (reserve, ship) = ([("task", "reserve")], [("task", "ship")]);
+    assert_eq!([reserve, ship].map(|task| is_duplicate(&mut it, "old", &task)), [false, true]);
+    it.queues.agree_on(11);
+    assert!(is_duplicate(&mut it, "old", &reserve));
+    let calls = [reserve, ship, ship, reserve];
+    assert_eq!(calls.map(|task| is_duplicate(&mut it, "new", &task)), [false, false, true, true]);
+    let of_sqs = [reserve, ship].map(|[task]| [task, ("sqs:deduplication-id", "fifo")]);
+    assert_eq!(of_sqs.map(|all| is_duplicate(&mut it, "fifo", &all)), [false, true]);
+    it.queues.wait(1_000);
+    assert!(!is_duplicate(&mut it, "old", &ship));
+}

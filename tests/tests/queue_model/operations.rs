@@ -163,10 +163,8 @@ pub(super) fn settlement(stream: &mut Stream, run: &Run) -> (LeaseRef, Settlemen
     let extend = Settlement::Extend { lease_millis: stream.skewed(1, 60) };
     if uses_calls(stream, run) {
         let hide = Settlement::Hide { millis: stream.pick(&[0, 3, 40]) };
-        return (
-            held,
-            stream.pick(&[Settlement::Return, Settlement::Return, Settlement::Remove, hide]),
-        );
+        let defer = Settlement::Defer { delay_millis: 1 + held.token.0 % 40 };
+        return (held, stream.pick(&[Settlement::Return, defer, Settlement::Remove, hide]));
     }
     (held, stream.pick(&[Settlement::Acknowledge, release, release, extend]))
 }

@@ -25,6 +25,7 @@ pub(crate) mod reorder;
 pub(crate) mod request;
 pub(crate) mod response;
 pub(crate) mod schedule;
+pub(crate) mod send_key;
 pub(crate) mod settings;
 pub(crate) mod tick;
 pub(crate) mod topic;

@@ -309,4 +309,9 @@ pub enum Settlement {
     /// Fails the message without a retry: it moves to the dead-letter queue, or is dropped if there is none. Since
     /// level 9.
     Reject,
+    /// Like `Return`, but the message is delayed, so that those behind it are delivered. Since level 11.
+    Defer {
+        /// The delay, 1 ms to 12 h.
+        delay_millis: u64,
+    },
 }

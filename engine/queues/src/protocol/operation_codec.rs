@@ -395,6 +395,9 @@ fn required_cluster_level(action: &Action) -> u16 {
         Action::Touch | Action::Nack { .. } | Action::RedriveMessage { .. } => {
             LEVEL_IDEMPOTENT_CALLS
         }
+        Action::Settle(all) if all.iter().any(|it| matches!(it.1, Settlement::Defer { .. })) => {
+            LEVEL_SAFE_DEFAULTS
+        }
         Action::Settle(all) if all.iter().any(|it| it.1 == Settlement::Reject) => {
             LEVEL_DELIVERY_CONTRACT
         }

@@ -13,6 +13,7 @@ use super::message::{LeaseRef, ReceiveMode};
 use super::operation::{CallOptions, Precondition, SendOptions, Settlement};
 use super::outcome::Refusal;
 use super::schedule::ScheduleAction;
+use super::send_key::{SendKey, task_of_key};
 use super::settings::{QueueSettings, Retention, check_retention};
 use super::views::{EncodedList, MessageView, PackedMessages, SentMessageView};
 use alloc::boxed::Box;
@@ -117,6 +118,8 @@ pub(crate) struct MessageWithOptions<'a> {
     pub(crate) sent: SentMessageView<'a>,
     pub(crate) message: MessageView<'a>,
     pub(crate) options: SendOptions,
+    /// The task to which its deduplication key is confined.
+    key_task: Option<&'a [u8]>,
 }
 
 /// The leases of a request, each with the settlement to apply to it.
@@ -127,13 +130,15 @@ pub(crate) enum LeaseSettlements<'a> {
 }
 
 impl<'a> SendMessages<'a> {
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (SentMessageView<'a>, Option<&SendOptions>)> {
+    pub(crate) fn iter(
+        &self,
+    ) -> impl Iterator<Item = (SentMessageView<'a>, Option<&MessageWithOptions<'a>>)> {
         let (plain, with_options) = match self {
             Self::Plain(all) => (Some(all.iter()), &[][..]),
             Self::WithOptions(all) => (None, &all[..]),
         };
         let plain = plain.into_iter().flatten().map(|sent| (sent, None));
-        plain.chain(with_options.iter().map(|it| (it.sent, Some(&it.options))))
+        plain.chain(with_options.iter().map(|it| (it.sent, Some(it))))
     }
 
     #[inline]
@@ -221,7 +226,8 @@ pub(super) fn check_settlement(settlement: Settlement) -> Result<(), Invalid> {
         Settlement::Hide { millis } | Settlement::Release { delay_millis: millis } => {
             check_duration(millis)
         }
-        Settlement::Extend { lease_millis } => check_lease(lease_millis),
+        Settlement::Extend { lease_millis: millis }
+        | Settlement::Defer { delay_millis: millis } => check_lease(millis),
     }
 }
 
@@ -231,7 +237,13 @@ impl<'a> MessageWithOptions<'a> {
         let start = command.len() - reader.0.len();
         let message = MessageView::read(reader)?;
         let sent = SentMessageView::new(command, start..command.len() - reader.0.len(), &message)?;
-        Some(Self { sent, message, options: read_value(&mut reader.0, "options").ok()? })
+        let options: SendOptions = read_value(&mut reader.0, "options").ok()?;
+        let key_task = options.key.as_ref().and_then(|_| task_of_key(&command[sent.span()]));
+        Some(Self { sent, message, options, key_task })
+    }
+
+    pub(crate) fn key(&self) -> Option<SendKey<'_>> {
+        Some(SendKey { text: &self.options.key.as_ref()?.0, task: self.key_task })
     }
 
     fn check(&self, queue: &str, body_bytes_max: u32) -> Result<(), Invalid> {
@@ -250,7 +262,7 @@ impl<'a> MessageWithOptions<'a> {
 
     /// Checks everything but the name of the queue.
     pub(super) fn check_contents(&self, body_bytes_max: u32) -> Result<(), Invalid> {
-        let Self { sent, message, options } = self;
+        let Self { sent, message, options, .. } = self;
         message.check_fields(true, body_bytes_max)?;
         check_millis(options.ttl_millis.unwrap_or(1), 1, limits::RETENTION_MILLIS_MAX)?;
         check_at_most(message.headers.count, limits::OPERATION_HEADERS_MAX)?;

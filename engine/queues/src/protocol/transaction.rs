@@ -227,6 +227,10 @@ impl<'a> TransactionView<'a> {
             || self.put.iter().any(|it| it.sending.options.deliver_at_millis.is_some())
     }
 
+    pub(crate) fn needs_level_11(&self) -> bool {
+        self.settle.iter().any(|it| matches!(it.2, Settlement::Defer { .. }))
+    }
+
     /// Checks every name, count, duration and size against its limit.
     pub(crate) fn check(&self, body_bytes_max: u32) -> Result<(), BadValue> {
         let (settlements, messages) = (self.settle.len(), self.put.len());

@@ -11,6 +11,7 @@ use super::catalog::Catalog;
 use super::dedup::Dedup;
 use crate::legacy::Legacy;
 use crate::protocol::message::Receipt;
+use crate::protocol::send_key::SendKey;
 use crate::store::expiring::{
     CLEANUP_DELAY_MILLIS, ExpiringRecord, ExpiringTable, Expiry, ScopedKeyHash,
 };
@@ -133,6 +134,15 @@ fn keys_purged_up_to(queues: &Catalog, queue: Option<QueueId>) -> LogIndex {
     queue.map_or(LogIndex(u64::MAX), |queue| queues[queue].history.keys_purged)
 }
 
+fn hash_key(queues: &Catalog, scope: u64, SendKey { text, task }: SendKey<'_>) -> ScopedKeyHash {
+    let scope = scope.to_le_bytes();
+    match task {
+        // No text has the byte 255, so the hashed bytes are unambiguous.
+        Some(task) => queues.id_scope().hash_scoped(&[&scope, task, &[255]].concat(), text),
+        None => queues.id_scope().hash_scoped(&scope, text),
+    }
+}
+
 impl KeyIndex {
     /// Returns the queue that owns the key.
     fn insert(&mut self, record: &DedupKeyRecord) -> Option<QueueId> {
@@ -209,19 +219,19 @@ impl DeduplicationKeys {
         &mut self,
         queues: &mut Catalog,
         queue: QueueId,
-        key: &str,
+        key: SendKey<'_>,
     ) -> ScopedKeyHash {
         if queues[queue].meta.key_scope == 0 {
             self.scope_last += 1;
             queues[queue].meta.key_scope = self.scope_last;
             self.index.scopes.entry(self.scope_last).or_default().queue = Some(queue);
         }
-        queues.id_scope().hash_scoped(&queues[queue].meta.key_scope.to_le_bytes(), key)
+        hash_key(queues, queues[queue].meta.key_scope, key)
     }
 
     /// The id and receipt of the message first sent with this deduplication key, unless the key has expired or was
     /// purged.
-    pub(crate) fn find(
+    fn find(
         &self,
         queues: &Catalog,
         queue: QueueId,
@@ -233,17 +243,18 @@ impl DeduplicationKeys {
         (receipt.position.index > queues[queue].history.keys_purged).then_some((id, receipt))
     }
 
-    /// The receipt of the message that a send with this deduplication key would duplicate.
-    pub(crate) fn receipt_of(
+    /// The message that a send with this deduplication key would duplicate. A key that was stored without a task, as
+    /// below level 11, counts for every task.
+    pub(crate) fn find_duplicated(
         &self,
         queues: &Catalog,
         queue: QueueId,
-        key: &str,
+        key: SendKey<'_>,
         clock: KeyClock<'_>,
-    ) -> Option<Receipt> {
+    ) -> Option<(MessageId, Receipt)> {
         let scope = Some(queues[queue].meta.key_scope).filter(|scope| *scope != 0)?;
-        let key = queues.id_scope().hash_scoped(&scope.to_le_bytes(), key);
-        self.find(queues, queue, key, clock).map(|(_, receipt)| receipt)
+        let find = |key| self.find(queues, queue, hash_key(queues, scope, key), clock);
+        find(key).or_else(|| key.task.and_then(|_| find(SendKey { task: None, ..key })))
     }
 
     /// Records a new or expired deduplication key for a message that was just stored, which starts the key's window.

@@ -13,8 +13,8 @@ mod credit;
 
 pub(super) use credit::Credit;
 
-use crate::protocol::operation::SendOptions;
 use crate::protocol::request::SendMessages;
+use crate::protocol::send_key::SendKey;
 use crate::protocol::settings::{QueueSettings, Retention};
 use crate::protocol::views::SentMessageView;
 use crate::state::State;
@@ -128,8 +128,9 @@ impl State {
         messages: &SendMessages<'_>,
         is_transient: bool,
     ) -> AdmissionResult {
-        messages.iter().try_for_each(|(sent, options)| {
-            self.admit_message(&sent, options, None, is_transient, &Credit::NONE)
+        messages.iter().try_for_each(|(sent, sending)| {
+            let key = sending.and_then(|it| it.key());
+            self.admit_message(&sent, key, None, is_transient, &Credit::NONE)
         })
     }
 
@@ -137,7 +138,7 @@ impl State {
     pub(super) fn admit_message(
         &self,
         sent: &SentMessageView<'_>,
-        options: Option<&SendOptions>,
+        key: Option<SendKey<'_>>,
         route: Option<&Route>,
         is_transient: bool,
         credit: &Credit,
@@ -150,7 +151,7 @@ impl State {
             .take_while(|_| self.queues.has_queues_with_quota())
             .filter(|queue| !credit.queues.contains(queue))
             .find_map(|queue| Some((self.full_share(queue)?, Some(queue))));
-        let has_key = options.is_some_and(|options| options.key.is_some());
+        let has_key = key.is_some();
         let own_keys = |it| self.accounts.queue_limit_usage(&self.queues, &self.send_keys, it)[1];
         let pools = [
             (!credit.state).then(|| self.state_size_usage(self.accounts.sessions_bytes)),
@@ -160,7 +161,7 @@ impl State {
         ];
         let full =
             share.or_else(|| Some((pools.into_iter().flatten().find(PoolUse::is_full)?, scope)));
-        let is_new = || self.find_duplicated(sent, options, topic).is_none();
+        let is_new = || self.find_duplicated(sent, key, topic).is_none();
         match full.filter(|_| !self.is_made_up && is_new()) {
             Some((pool, queue)) => Err(self.refusal(pool, queue)),
             None => Ok(()),

@@ -5,7 +5,7 @@
 //! unknown. If several messages of a queue share an id, a lookup returns the one nearest the front.
 //! Next: `store::key` for plain keys.
 
-use crate::protocol::operation::SendOptions;
+use crate::protocol::send_key::SendKey;
 use crate::protocol::views::{MessageView, SentMessageView};
 use crate::state::State;
 use crate::store::id_range::SequenceKey;
@@ -55,18 +55,16 @@ impl State {
     pub(super) fn find_duplicated(
         &self,
         sent: &SentMessageView<'_>,
-        options: Option<&SendOptions>,
+        key: Option<SendKey<'_>>,
         topic: Option<QueueId>,
     ) -> Option<Position> {
-        let (key, scope) = (
-            options.and_then(|it| it.key.as_ref()),
-            topic.or_else(|| self.queues.find(sent.queue_name())),
-        );
-        let by_key = key.zip(scope).and_then(|((key, _), scope)| {
-            self.send_keys.receipt_of(&self.queues, scope, key, self.key_clock())
+        let scope = topic.or_else(|| self.queues.find(sent.queue_name()));
+        let by_key = key.zip(scope).and_then(|(key, scope)| {
+            let key = self.effective_key(scope, key);
+            self.send_keys.find_duplicated(&self.queues, scope, key, self.key_clock())
         });
         let position = |slot| self.messages.position(slot);
-        by_key.map(|receipt| receipt.position).or_else(|| match topic {
+        by_key.map(|(_, receipt)| receipt.position).or_else(|| match topic {
             Some(topic) => self
                 .find_in_id_ranges(self.queues[topic].mask, sent.id())
                 .or_else(|| self.find_publication(topic, sent.id()).map(position)),
@@ -74,6 +72,12 @@ impl State {
                 .find_scoped_id(sent)
                 .or_else(|| self.find_global_id_duplicate(sent).map(position)),
         })
+    }
+
+    /// Only a queue keeps the keys of tasks apart.
+    pub(super) fn effective_key<'a>(&self, scope: QueueId, key: SendKey<'a>) -> SendKey<'a> {
+        let is_shared = self.legacy.tasks_share_keys() || self.queues[scope].is_topic();
+        SendKey { task: key.task.filter(|_| !is_shared), ..key }
     }
 
     /// The key under which an id belongs in a range; `None` if it is remembered on its own.

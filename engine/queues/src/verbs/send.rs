@@ -147,13 +147,15 @@ impl State {
     pub(super) fn store_unless_key_is_known(
         &mut self,
         queue: QueueId,
-        MessageWithOptions { sent, options, .. }: &MessageWithOptions<'_>,
+        sending @ MessageWithOptions { sent, options, .. }: &MessageWithOptions<'_>,
         store: impl FnOnce(&mut Self) -> Sent,
     ) -> Accepted {
-        let key = options.key.as_ref();
-        let key = key.map(|key| (self.send_keys.scoped_key(&mut self.queues, queue, &key.0), key));
-        let known = key
-            .and_then(|(key, _)| self.send_keys.find(&self.queues, queue, key, self.key_clock()));
+        let send_key = sending.key().map(|key| self.effective_key(queue, key));
+        let key = send_key.map(|key| self.send_keys.scoped_key(&mut self.queues, queue, key));
+        let key = key.zip(options.key.as_ref());
+        let known = send_key.and_then(|key| {
+            self.send_keys.find_duplicated(&self.queues, queue, key, self.key_clock())
+        });
         if let Some((id, receipt)) = known {
             return Accepted { id, sent: Sent { receipt, duplicate: true } };
         }

@@ -128,6 +128,7 @@ impl State {
             Settlement::Reject => {
                 self.dead_letter(hold.slot, FailureCause::Rejected { reason: reason.cloned() })
             }
+            Settlement::Defer { delay_millis } => self.defer(hold, delay_millis),
         }
         Settled::Done
     }
@@ -169,7 +170,7 @@ impl State {
         let is_grouped = self.queues[self.messages[slot].queue].groups.is_some();
         let token = match settlement {
             Settlement::Remove | Settlement::Hide { .. } if !is_grouped => last,
-            Settlement::Return if self.messages.extras(slot).is_seen => {
+            Settlement::Return | Settlement::Defer { .. } if self.messages.extras(slot).is_seen => {
                 return Err(Settled::Expired);
             }
             _ => lease.token,
@@ -217,6 +218,18 @@ impl State {
 
     /// Restores a leased message, whose lease record was just removed, to its state before the delivery.
     fn undo_delivery(&mut self, slot: Slot) {
+        self.uncount_delivery(slot);
+        self.make_available(slot);
+    }
+
+    fn defer(&mut self, hold: LeaseOrDelay, delay_millis: u64) {
+        self.uncount_delivery(hold.slot);
+        self.messages.change_extras(hold.slot, |extras| extras.is_backing_off = false);
+        let until = self.now.after_millis(delay_millis);
+        self.start_lease_or_delay(LeaseOrDelay { until, token: LeaseToken::ZERO, ..hold });
+    }
+
+    fn uncount_delivery(&mut self, slot: Slot) {
         let attempts = self.messages[slot].attempts();
         self.messages[slot].set_attempts(attempts - 1);
         let is_undelivered = self.messages.deliveries(slot) == 0;
@@ -231,7 +244,6 @@ impl State {
                 extras.first_delivered = Hlc::ZERO;
             }
         });
-        self.make_available(slot);
     }
 
     /// Ends a delivery that has failed. Without a delay of its own, the message waits for its queue's back-off.

@@ -169,7 +169,7 @@ impl State {
         let inputs = BTreeSet::from_iter(acknowledged.iter().map(sent_at));
         let at = puts.iter().zip(routes).position(|(PutView { sending, .. }, route)| {
             let topic = route.as_ref().map(|route| route.topic);
-            self.find_duplicated(&sending.sent, Some(&sending.options), topic)
+            self.find_duplicated(&sending.sent, sending.key(), topic)
                 .is_some_and(|it| inputs.contains(&it))
         });
         at.map(|at| at as u32)
@@ -183,13 +183,7 @@ impl State {
     ) -> Result<(), Box<LimitReached>> {
         let admit = |credit: &Credit| {
             transaction.put.iter().zip(routes).try_for_each(|(PutView { sending, .. }, route)| {
-                self.admit_message(
-                    &sending.sent,
-                    Some(&sending.options),
-                    route.as_ref(),
-                    false,
-                    credit,
-                )
+                self.admit_message(&sending.sent, sending.key(), route.as_ref(), false, credit)
             })
         };
         admit(&Credit::NONE)

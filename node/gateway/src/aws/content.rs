@@ -16,7 +16,7 @@ use ring::digest::{SHA256, digest};
 use std::borrow::Cow;
 
 pub(crate) const TRACE_HEADER: &str = "sqs:trace";
-pub(crate) const DEDUPLICATION_HEADER: &str = "sqs:deduplication-id";
+pub(crate) const DEDUPLICATION_HEADER: &str = queues::SQS_DEDUPLICATION_HEADER;
 /// Marks a body that SQS cannot express as text. This attribute is returned even if it was not requested.
 const ENCODING_ATTRIBUTE: &str = "posthaste.encoding";
 const DEDUPLICATION_WINDOW_MILLIS: u64 = 5 * 60 * 1_000;

@@ -521,6 +521,8 @@ impl QueueModel {
             Request::Transaction(it)
                 if !self.has_contract()
                     && it.settle.iter().any(|it| it.2 == Settlement::Reject)
+                    || !self.has_safe_defaults()
+                        && it.settle.iter().any(|it| matches!(it.2, Settlement::Defer { .. }))
                     || !self.keeps_dropped()
                         && it
                             .put

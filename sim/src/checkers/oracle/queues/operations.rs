@@ -59,6 +59,7 @@ fn needs_level_10(Operation { action, options, .. }: &Operation) -> bool {
 
 fn needs_level_11(Operation { action, options, .. }: &Operation) -> bool {
     options.consent.is_some()
+        || matches!(action, Action::Settle(all) if all.iter().any(|it| matches!(it.1, Settlement::Defer { .. })))
         || matches!(action, Action::Create(it) | Action::Update(it) if it.overflow == Overflow::DropOldest)
 }
 
@@ -355,7 +356,8 @@ impl QueueModel {
             (HoldState::Nobody | HoldState::Delay { .. }, last) => last.filter(|_| !is_grouped),
         };
         let takes_any = !is_grouped && matches!(how, Settlement::Remove | Settlement::Hide { .. });
-        let is_too_late = how == Settlement::Return && message.is_seen;
+        let is_too_late =
+            matches!(how, Settlement::Return | Settlement::Defer { .. }) && message.is_seen;
         last.filter(|last| (takes_any || *last == held.token) && !is_too_late)
             .ok_or(Settled::Expired)
     }
@@ -384,7 +386,7 @@ impl QueueModel {
             Settlement::Reject => {
                 self.release(queue, position, 0, FailureCause::Rejected { reason: None })
             }
-            Settlement::Return => {
+            Settlement::Return | Settlement::Defer { .. } => {
                 let place = self.sort_key(position);
                 self.queues[queue].change_message(place, |it| it.attempts -= 1);
                 let message = self.message_mut(queue, position);
@@ -393,8 +395,14 @@ impl QueueModel {
                 message.first_delivered = message.first_delivered.filter(|_| message.attempts > 0);
                 message.lapsed = message.previous.take();
                 message.is_seen = message.lapsed.is_some();
-                self.set_holder(queue, position, HoldState::Nobody);
-                self.note_return(queue, position);
+                if let Settlement::Defer { delay_millis } = how {
+                    message.is_backing_off = false;
+                    let until = self.now.after_millis(delay_millis);
+                    self.set_holder(queue, position, HoldState::Delay { until });
+                } else {
+                    self.set_holder(queue, position, HoldState::Nobody);
+                    self.note_return(queue, position);
+                }
             }
             other => panic!("the reference model does not know {other:?}"),
         }
