@@ -299,11 +299,11 @@ step_workflow() {
     .ci/check-release
 }
 
-# On the oldest Python, and in part on a recent one, which Django needs.
+# On the oldest Python, and in part on the newest, which Django needs.
 step_python() {
     CARGO_TARGET_DIR=$target PROFILE=dev client/python/tests/run
-    CARGO_TARGET_DIR=$target PROFILE=dev PYTHON=python3.14 with_tool python3.14 python=3.14 \
-        client/python/tests/run "$PWD/client/python" -k 'frameworks or lost_sends or environments'
+    CARGO_TARGET_DIR=$target PROFILE=dev PYTHON=python3.15 with_tool python3.15 python=3.15 with_tool pg_ctl postgresql \
+        client/python/tests/run "$PWD/client/python" -k 'frameworks or lost_sends or environments or test_task_ or postgresql'
 }
 
 # ---- The packaging tier: other builds

@@ -21,6 +21,8 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::oneshot;
 
+pub(crate) const REPLACED: &str = "the cluster was replaced: its addresses now belong to a new one; connect again, or restart this process";
+
 /// A call that was not acknowledged.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum CallError {
@@ -47,6 +49,15 @@ impl CallError {
     pub fn denied(&self) -> Option<String> {
         let Self::Rejected(Rejected::Denied { reason }) = self else { return None };
         Some(reason.clone())
+    }
+
+    pub(crate) fn is_cluster_replaced(&self) -> bool {
+        let (Self::Rejected(Rejected::Deadline { trouble, .. })
+        | Self::Unknown(Unknown::Deadline { trouble, .. })) = self
+        else {
+            return false;
+        };
+        trouble == REPLACED
     }
 
     /// The exhausted resource, if the cluster or the queue is [full](Rejected::Full).

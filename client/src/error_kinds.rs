@@ -103,6 +103,7 @@ impl WorkError {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Queue(error) => error.kind(),
+            Self::ClusterReplaced => ErrorKind::FailedPrecondition,
             Self::InvalidOption { .. } => ErrorKind::InvalidArgument,
             Self::Unsettled { .. } => ErrorKind::OutcomeUnknown,
         }

@@ -8,7 +8,7 @@ mod early_acks;
 pub(crate) use early_acks::WorkerLeases;
 
 use crate::message::Handle;
-use engine::ids::Position;
+use engine::ids::{MessageId, Position};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout};
 /// One message's lease, as the worker knows it.
 #[derive(Debug)]
 pub(crate) struct Lease {
+    pub(crate) id: MessageId,
     pub(crate) handle: Handle,
     duration: Duration,
     /// When the last confirmed receive or extension was asked for; `None` once the cluster has ended the lease.
@@ -27,6 +28,7 @@ pub(crate) struct Lease {
     acks_in_flight: AtomicUsize,
     /// Nobody else can get the message any more, so the lease cannot be lost.
     is_acknowledged: AtomicBool,
+    is_deleted: AtomicBool,
 }
 
 impl Lease {
@@ -92,6 +94,15 @@ impl Lease {
         crate::beliefs::report(|observer| observer.on_lease(&belief));
     }
 
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.is_deleted.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn revoke_as_deleted(&self) {
+        self.is_deleted.store(true, Ordering::SeqCst);
+        self.revoke();
+    }
+
     pub(crate) fn revoke(&self) {
         *lock(&self.renewed_at) = None;
         self.revoked.notify_waiters();
@@ -105,13 +116,16 @@ pub(crate) struct Leases(Mutex<BTreeMap<Position, Arc<Lease>>>);
 impl Leases {
     pub(crate) fn insert(
         &self,
+        id: MessageId,
         handle: Handle,
         duration: Duration,
         asked_at: Instant,
     ) -> Arc<Lease> {
         let renewed_at = Mutex::new(Some(asked_at));
-        let (revoked, acks_in_flight, is_acknowledged) = Default::default();
+        let (revoked, acks_in_flight, is_acknowledged, is_deleted) = Default::default();
         let lease = Arc::new(Lease {
+            id,
+            is_deleted,
             handle,
             duration,
             renewed_at,
@@ -135,6 +149,14 @@ impl Leases {
         if all.get(&handle.0.position).is_some_and(|lease| lease.handle == handle) {
             all.remove(&handle.0.position);
         }
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<Lease>> {
+        lock(&self.0).values().cloned().collect()
+    }
+
+    pub(crate) fn is_held(&self, lease: &Lease) -> bool {
+        self.find(lease.handle).is_some() && !lease.is_lost() && !lease.is_acknowledged()
     }
 
     pub(crate) fn due(&self) -> Vec<Arc<Lease>> {

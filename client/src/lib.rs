@@ -127,7 +127,7 @@ pub use typed::CancelOnDrop;
 pub use wake_filter::poll_when_woken;
 #[doc(hidden)]
 pub use withdrawal::Withdrawal;
-#[doc(hidden)]
-pub use worker::is_valid_traceparent;
 pub use worker::{Job, JobEnd, Jobs, WorkError, WorkEvent, WorkOptions};
+#[doc(hidden)]
+pub use worker::{commit_outputs, is_valid_traceparent, tasks};
 pub use zeroize::Zeroizing;

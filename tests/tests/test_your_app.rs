@@ -7,6 +7,7 @@ mod cancellation;
 mod queue_api;
 #[path = "../../sim/examples/order_service/service.rs"]
 mod service;
+mod tasks;
 mod worker;
 mod worker_faults;
 

@@ -25,7 +25,7 @@ from ._errors import (
     UnavailableError,
     UnsupportedError,
 )
-from ._failures import Reject, Retry
+from ._failures import Reject, Retry, SoftTimeLimitExceeded
 from ._native import Message, NewMessage, Receipt
 from ._tasks.app import App, Task, TaskOptions
 from ._tasks.call import TaskCall, current_call
@@ -100,6 +100,7 @@ __all__ = [
     "ScheduleOptions",
     "SendOptions",
     "Settled",
+    "SoftTimeLimitExceeded",
     "SubscribeOptions",
     "Task",
     "TaskCall",

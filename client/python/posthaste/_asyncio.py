@@ -5,6 +5,7 @@ import os
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, Self, Unpack
+from uuid import UUID
 
 from . import _native
 from ._batches import TransactionBuilder, batch_of
@@ -12,7 +13,7 @@ from ._connector import Connector
 from ._job_scope import track
 from ._native import Message, NewMessage, Receipt
 from ._options import check_options, new_message
-from ._sends import Send
+from ._sends import Send, raise_unseen
 from ._types import (
     Body,
     DroppedFilter,
@@ -51,8 +52,8 @@ def connect_async(
 class AsyncQueue:
     """A handle on a queue, which need not exist."""
 
-    def __init__(self, connector: Connector, name: str, transient_ids: bool) -> None:
-        self.name = name
+    def __init__(self, connector: Connector, name: str, transient_ids: bool, must_exist: bool) -> None:
+        self.name, self._must_exist = name, must_exist
         self._connector = connector
         self._transient_ids = transient_ids
 
@@ -70,7 +71,7 @@ class AsyncQueue:
             await result_of(room)
         call = (await self._queue()).send(new_message("enqueue", body, options))
         future = future_of(call)
-        track(Send(self.name, call, future))
+        track(Send(self._connector, self.name, call, future))
         return future
 
     async def receive(self, count: int = 1, *, wait: Duration = 0, lease: Duration = 30) -> list[Message]:
@@ -109,9 +110,21 @@ class AsyncQueue:
         """Reads messages in order without receiving them. For the next page, give the last one as `after`."""
         return await result_of((await self._queue()).browse(count, after))
 
+    async def get(self, id: UUID | str) -> Message | None:
+        """Reads the message with this id without receiving it."""
+        return await result_of((await self._queue()).get(id))
+
+    async def remove(self, id: UUID | str) -> bool:
+        """Deletes the message with this id, which cancels its job. Returns whether there was one."""
+        return await result_of((await self._queue()).remove(id))
+
     async def failure(self, message: Message) -> Failure | None:
         """Why a message that is still in this queue became a dead letter."""
-        return await result_of((await self._queue()).failure(message))
+        return (await self.failures([message]))[0]
+
+    async def failures(self, messages: Iterable[Message]) -> list[Failure | None]:
+        """Like `failure`, for many messages at once."""
+        return await result_of((await self._queue()).failures(list(messages)))
 
     async def details(self, message: Message) -> MessageDetails | None:
         """The priority, expiry and deduplication key of a message that is still in this queue."""
@@ -170,7 +183,7 @@ class AsyncQueue:
         return await result_of((await self._queue()).delete())
 
     async def _queue(self) -> _native.Queue:
-        return _native.Queue(await self._connector.connect_async(), self.name, self._transient_ids)
+        return _native.Queue(await self._connector.connect_async(), self.name, self._transient_ids, self._must_exist)
 
 
 class AsyncSchedule:
@@ -278,9 +291,12 @@ class AsyncClient:
     def __init__(self, connector: Connector) -> None:
         self._connector = connector
 
-    def queue(self, name: str, *, transient_ids: bool = False) -> AsyncQueue:
-        """With `transient_ids`, the cluster forgets a generated id as soon as its message leaves the queue."""
-        return AsyncQueue(self._connector, name, transient_ids)
+    def queue(self, name: str, *, transient_ids: bool = False, must_exist: bool = False) -> AsyncQueue:
+        """With `transient_ids`, the cluster forgets a generated id as soon as its message leaves the queue.
+
+        With `must_exist`, a send raises `NotFoundError` instead of creating the queue.
+        """
+        return AsyncQueue(self._connector, name, transient_ids, must_exist)
 
     def topic(self, name: str) -> AsyncTopic:
         return AsyncTopic(self._connector, name)
@@ -305,11 +321,15 @@ class AsyncClient:
         return await result_of((await self._connector.connect_async()).leader())
 
     async def close(self) -> None:
-        """Ends workers and receives, waits for the other calls in flight, and disconnects."""
-        await self._connector.close_async()
+        """Ends workers and receives, waits for the other calls in flight, and disconnects.
+
+        Raises the error of an enqueued send whose result nobody has read.
+        """
+        await self.__aexit__(None)
 
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
+    async def __aexit__(self, error_type: object, *_: object) -> None:
+        await self._connector.close_async()
+        raise_unseen(self._connector, unless=error_type)

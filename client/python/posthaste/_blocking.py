@@ -4,6 +4,7 @@ import os
 import threading
 from collections.abc import Callable, Generator, Iterable, Sequence
 from typing import Any, Self, Unpack
+from uuid import UUID
 
 from . import _native
 from ._asyncio import AsyncClient
@@ -13,7 +14,7 @@ from ._errors import Error, FailedPreconditionError
 from ._job_scope import track
 from ._native import Message, NewMessage, Receipt
 from ._options import check_options, new_message
-from ._sends import Send
+from ._sends import Send, raise_unseen
 from ._types import (
     Body,
     DroppedFilter,
@@ -60,9 +61,12 @@ class Client:
         self._connect = connector.connect
         self._async: AsyncClient | None = None
 
-    def queue(self, name: str, *, transient_ids: bool = False) -> "Queue":
-        """With `transient_ids`, the cluster forgets a generated id as soon as its message leaves the queue."""
-        return Queue(self, name, transient_ids)
+    def queue(self, name: str, *, transient_ids: bool = False, must_exist: bool = False) -> "Queue":
+        """With `transient_ids`, the cluster forgets a generated id as soon as its message leaves the queue.
+
+        With `must_exist`, a send raises `NotFoundError` instead of creating the queue.
+        """
+        return Queue(self, name, transient_ids, must_exist)
 
     def topic(self, name: str) -> "Topic":
         return Topic(self, name)
@@ -87,15 +91,19 @@ class Client:
         return block_on(self._connect().leader())
 
     def close(self) -> None:
-        """Ends workers and receives, waits for the other calls in flight, and disconnects."""
-        self._connector.close()
+        """Ends workers and receives, waits for the other calls in flight, and disconnects.
+
+        Raises the error of an enqueued send whose result nobody has read.
+        """
+        self.__exit__(None)
 
     def __enter__(self) -> Self:
         self._connect()
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.close()
+    def __exit__(self, error_type: object, *_: object) -> None:
+        self._connector.close()
+        raise_unseen(self._connector, unless=error_type)
 
     def __await__(self) -> Generator[Any, None, AsyncClient]:
         connector = self._connector.duplicate()
@@ -109,14 +117,14 @@ class Client:
         self._async = client
         return client
 
-    async def __aexit__(self, *_: object) -> None:
+    async def __aexit__(self, error_type: object, *_: object) -> None:
         client, self._async = self._async, None
         if client:
-            await client.close()
+            await client.__aexit__(error_type)
 
 
 class Pending:
-    """A send in flight. If it fails while nobody waits for its result, that is logged."""
+    """A send in flight. If it fails and nobody reads its result, closing the client raises its error."""
 
     def __init__(self, call: _native.Call[Receipt]) -> None:
         self._call = call
@@ -138,8 +146,8 @@ class Pending:
 class Queue:
     """A handle on a queue, which need not exist."""
 
-    def __init__(self, client: Client, name: str, transient_ids: bool) -> None:
-        self.name = name
+    def __init__(self, client: Client, name: str, transient_ids: bool, must_exist: bool) -> None:
+        self.name, self._must_exist = name, must_exist
         self._client, self._transient_ids = client, transient_ids
 
     def send(self, body: Body, **options: Unpack[SendOptions]) -> Receipt:
@@ -155,7 +163,7 @@ class Queue:
         if room := self._client._connect().backpressure():
             block_on(room)
         call = self._queue().send(new_message("enqueue", body, options))
-        track(Send(self.name, call))
+        track(Send(self._client._connector, self.name, call))
         return Pending(call)
 
     def receive(self, count: int = 1, *, wait: Duration = 0, lease: Duration = 30) -> list[Message]:
@@ -194,9 +202,21 @@ class Queue:
         """Reads messages in order without receiving them. For the next page, give the last one as `after`."""
         return block_on(self._queue().browse(count, after))
 
+    def get(self, id: UUID | str) -> Message | None:
+        """Reads the message with this id without receiving it."""
+        return block_on(self._queue().get(id))
+
+    def remove(self, id: UUID | str) -> bool:
+        """Deletes the message with this id, which cancels its job. Returns whether there was one."""
+        return block_on(self._queue().remove(id))
+
     def failure(self, message: Message) -> Failure | None:
         """Why a message that is still in this queue became a dead letter."""
-        return block_on(self._queue().failure(message))
+        return self.failures([message])[0]
+
+    def failures(self, messages: Iterable[Message]) -> list[Failure | None]:
+        """Like `failure`, for many messages at once."""
+        return block_on(self._queue().failures(list(messages)))
 
     def details(self, message: Message) -> MessageDetails | None:
         """The priority, expiry and deduplication key of a message that is still in this queue."""
@@ -255,7 +275,7 @@ class Queue:
         return block_on(self._queue().delete())
 
     def _queue(self) -> _native.Queue:
-        return _native.Queue(self._client._connect(), self.name, self._transient_ids)
+        return _native.Queue(self._client._connect(), self.name, self._transient_ids, self._must_exist)
 
 
 class Schedule:

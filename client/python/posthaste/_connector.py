@@ -145,6 +145,7 @@ _connectors: weakref.WeakSet[Connector] = weakref.WeakSet()
 def _close_all() -> None:
     for connector in list(_connectors):
         connector.close()
+    _sends.fail_process_if_unseen()
 
 
 def _reset_all() -> None:

@@ -35,6 +35,12 @@ class Retry(Exception):
         return self.reason or f"after {self.seconds:g}s"
 
 
+class SoftTimeLimitExceeded(Exception):
+    """Raised in a blocking task at its `soft_time_limit`."""
+
+    __module__ = "posthaste"
+
+
 def decisive(error: BaseException) -> BaseException:
     """The exception that decides a job's end, which may be within a group."""
     return max(_leaves(error), key=lambda it: (isinstance(it, Reject), isinstance(it, Retry)))

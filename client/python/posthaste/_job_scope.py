@@ -65,9 +65,11 @@ class JobScope:
 
 def track(send: _sends.Send) -> None:
     """Makes the process, and the current job if there is one, wait for a send."""
-    _sends.watch(send)
     if scope := JobScope.current():
+        # Its failure is the job's.
+        send = send._replace(owner=None)
         scope._sends.append(send)
+    _sends.watch(send)
 
 
 async def _await_all(result: object) -> None:

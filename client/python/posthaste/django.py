@@ -1,4 +1,4 @@
-"""A backend for the Tasks API of Django 6.0 and later; see docs/guide/tasks.md."""
+"""A backend for the Tasks API of Django 6.0 and later; see docs/guide/django.md."""
 
 # Django has no type annotations.
 # mypy: disable-error-code="import-not-found, import-untyped", allow-subclassing-any
@@ -12,9 +12,11 @@ import socket
 import sys
 import threading
 import traceback
-from datetime import datetime
-from typing import Any
+from collections.abc import Awaitable
+from datetime import datetime, timedelta
+from typing import Any, cast
 
+from asgiref.sync import async_to_sync
 from django.core.exceptions import ImproperlyConfigured
 from django.tasks import DEFAULT_TASK_BACKEND_ALIAS, signals, task_backends
 from django.tasks.backends.base import BaseTaskBackend
@@ -24,12 +26,14 @@ from django.utils import timezone
 from django.utils.json import normalize_json
 from django.utils.module_loading import autodiscover_modules
 
-from ._tasks.app import App, Task
-from ._tasks.call import current_call
+from ._signatures import signature_of
+from ._tasks.app import LOW_PRIORITY_SUFFIX, App, Task
+from ._tasks.arguments import flatten
+from ._tasks.call import TaskCall, current_call
 
 __all__ = ["Backend", "app", "app_of"]
 
-_OPTIONS = ("NODES", "CREDENTIALS", "RETRIES", "TIME_LIMIT", "IMPORTS", "OPENTELEMETRY")
+_OPTIONS = ("NODES", "CREDENTIALS", "NAME", "RETRIES", "TIME_LIMIT", "SOFT_TIME_LIMIT", "IMPORTS", "OPENTELEMETRY")
 _ENQUEUED_HEADER = "enqueued-at"
 
 app: App
@@ -55,11 +59,11 @@ class Backend(BaseTaskBackend):
 
     def enqueue(self, task: DjangoTask, args: Any, kwargs: Any) -> TaskResult:
         self.validate_task(task)
-        args, kwargs, now = normalize_json(args), normalize_json(kwargs), timezone.now()
-        at = task.run_after
+        (args, kwargs), now = cast(Any, flatten(normalize_json([args, kwargs]))), timezone.now()
+        at, priority = task.run_after, int(task.priority)
         sender = self._register(task).options(
-            queue=task.queue_name,
-            priority=int(task.priority) - TASK_MIN_PRIORITY,
+            queue=task.queue_name + (LOW_PRIORITY_SUFFIX if priority < 0 else ""),
+            priority=priority - (TASK_MIN_PRIORITY if priority < 0 else 0),
             at=timezone.make_aware(at, timezone.get_default_timezone()) if at and timezone.is_naive(at) else at,
             headers={_ENQUEUED_HEADER: now.isoformat()},
         )
@@ -68,7 +72,11 @@ class Backend(BaseTaskBackend):
         return result
 
     def _new_app(self) -> App:
-        app = App(self.options.get("NODES"), credentials=self.options.get("CREDENTIALS"))
+        app = App(self.options.get("NODES"), name=self.options.get("NAME"), credentials=self.options.get("CREDENTIALS"))
+        app._has_low_priorities = True
+        app._loss_hooks.append(self._report_loss)
+        # So that queries run on the test's thread, and within its transaction.
+        app._run_in_test = lambda work: async_to_sync(_await)(work)
         app._queues.update(dict.fromkeys(sorted(self.queues)))
         if self.options.get("OPENTELEMETRY"):
             importlib.import_module(".opentelemetry", __package__).instrument(app)
@@ -80,47 +88,82 @@ class Backend(BaseTaskBackend):
                 return known
 
             def run(*args: object, **kwargs: object) -> object:
-                return self._run(task, args, kwargs)
+                result = self._started(task, current_call())
+                signals.task_started.send(type(self), task_result=result)
+                try:
+                    value = task.call(*_context_for(result), *args, **kwargs)
+                except BaseException as error:
+                    signals.task_finished.send_robust(type(self), task_result=_finished(result, None, error))
+                    raise
+                signals.task_finished.send_robust(type(self), task_result=_finished(result, value, None))
+                return value
 
+            async def run_async(*args: object, **kwargs: object) -> object:
+                result = self._started(task, current_call())
+                await signals.task_started.asend(type(self), task_result=result)
+                try:
+                    value = await task.acall(*_context_for(result), *args, **kwargs)
+                except BaseException as error:
+                    await signals.task_finished.asend_robust(type(self), task_result=_finished(result, None, error))
+                    raise
+                await signals.task_finished.asend_robust(type(self), task_result=_finished(result, value, None))
+                return value
+
+            runner = run_async if inspect.iscoroutinefunction(task.func) else run
             # With the function's signature, a call for another version of it is left to a worker that has that one.
             function = functools.partial(task.func, None) if task.takes_context else task.func
-            vars(run)["__signature__"] = inspect.signature(function, follow_wrapped=False)
-            # A task of another backend may come here through `using`, but the worker must not serve its queue.
-            queue = task.queue_name if task.queue_name in self.queues else min(self.queues, default=task.queue_name)
-            retries, time_limit = self.options.get("RETRIES", 0), self.options.get("TIME_LIMIT", "10m")
-            return self._app.task(run, name=task.module_path, queue=queue, retries=retries, time_limit=time_limit)
+            vars(runner).update(__signature__=signature_of(function), django_task=task)
+            registered: Task[..., object] = self._app.task(
+                runner,
+                name=task.module_path,
+                # A task of another backend may come here through `using`, but the worker must not serve its queue.
+                queue=task.queue_name if task.queue_name in self.queues else min(self.queues, default=task.queue_name),
+                retries=self.options.get("RETRIES", 0),
+                time_limit=self.options.get("TIME_LIMIT", "10m"),
+                soft_time_limit=self.options.get("SOFT_TIME_LIMIT"),
+            )
+            # Django's arguments are plain JSON, whatever their annotations say.
+            registered._parameters = None
+            return registered
 
-    def _run(self, task: DjangoTask, args: Any, kwargs: Any) -> object:
-        call, now = current_call(), timezone.now()
-        enqueued_at = call.headers.get(_ENQUEUED_HEADER)
-        result = dataclasses.replace(
-            self._result(task, call.id, datetime.fromisoformat(enqueued_at) if enqueued_at else None, args, kwargs),
+    def _started(self, task: DjangoTask, call: TaskCall, seconds_ago: float = 0) -> TaskResult:
+        started_at, header = timezone.now() - timedelta(seconds=seconds_ago), call.headers.get(_ENQUEUED_HEADER)
+        return dataclasses.replace(
+            self._result(task, call.id, datetime.fromisoformat(header) if header else None, call.args, call.kwargs),
             status=TaskResultStatus.RUNNING,
-            started_at=now,
-            last_attempted_at=now,
+            started_at=started_at,
+            last_attempted_at=started_at,
             # Django counts attempts by this list. The workers of earlier ones are not recorded.
             worker_ids=["unknown"] * (call.attempt - 1) + [f"{socket.gethostname()}:{os.getpid()}"],
         )
-        signals.task_started.send(type(self), task_result=result)
-        try:
-            value = task.call(*([TaskContext(task_result=result)] if task.takes_context else []), *args, **kwargs)
-        except BaseException as error:
-            path = f"{type(error).__module__}.{type(error).__qualname__}"
-            result.errors.append(TaskError(exception_class_path=path, traceback=traceback.format_exc()))
-            self._finish(result, TaskResultStatus.FAILED, None)
-            raise
-        self._finish(result, TaskResultStatus.SUCCESSFUL, value)
-        return value
 
-    def _finish(self, result: TaskResult, status: TaskResultStatus, value: object) -> None:
-        result = dataclasses.replace(result, status=status, finished_at=timezone.now())
-        object.__setattr__(result, "_return_value", value)
-        signals.task_finished.send_robust(type(self), task_result=result)
+    def _report_loss(self, call: TaskCall, error: Exception, seconds: float) -> None:
+        if task := getattr(self._app._tasks[call.name]._function, "django_task", None):
+            result = _finished(self._started(task, call, seconds), None, error)
+            signals.task_finished.send_robust(type(self), task_result=result)
 
     def _result(self, task: DjangoTask, id: str, enqueued_at: datetime | None, args: Any, kwargs: Any) -> TaskResult:
         unset = dict.fromkeys(["started_at", "last_attempted_at", "finished_at"])
         call = {"task": task, "id": id, "args": args, "kwargs": kwargs, "enqueued_at": enqueued_at}
         return TaskResult(backend=self.alias, status=TaskResultStatus.READY, errors=[], worker_ids=[], **call, **unset)
+
+
+def _context_for(result: TaskResult) -> list[TaskContext]:
+    return [TaskContext(task_result=result)] if result.task.takes_context else []
+
+
+def _finished(result: TaskResult, value: object, error: BaseException | None) -> TaskResult:
+    if error is not None:
+        path = f"{type(error).__module__}.{type(error).__qualname__}"
+        result.errors.append(TaskError(exception_class_path=path, traceback="".join(traceback.format_exception(error))))
+    status = TaskResultStatus.SUCCESSFUL if error is None else TaskResultStatus.FAILED
+    result = dataclasses.replace(result, status=status, finished_at=timezone.now())
+    object.__setattr__(result, "_return_value", value)
+    return result
+
+
+async def _await(work: Awaitable[None]) -> None:
+    await work
 
 
 def app_of(alias: str) -> App:

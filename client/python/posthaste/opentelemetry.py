@@ -1,7 +1,8 @@
 """Traces tasks with OpenTelemetry. Needs the extra `posthaste[opentelemetry]`."""
 
+import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 try:
     from opentelemetry import context, propagate, trace
@@ -21,16 +22,23 @@ def instrument(app: App, *, tracer_provider: trace.TracerProvider | None = None)
     tracer = trace.get_tracer("posthaste", VERSION, tracer_provider)
 
     @contextmanager
-    def span(operation: str, kind: trace.SpanKind, call: TaskCall) -> Iterator[None]:
+    def span(operation: str, kind: trace.SpanKind, call: TaskCall, start_time: int | None = None) -> Iterator[None]:
         attributes = {
             "messaging.system": "posthaste",
             "messaging.operation.name": operation,
             "messaging.operation.type": operation,
             "messaging.destination.name": call.queue,
+            "messaging.posthaste.task": call.name,
         }
-        with tracer.start_as_current_span(f"{operation} {call.name}", kind=kind, attributes=attributes) as current:
+        name = f"{operation} {call.queue}"
+        with tracer.start_as_current_span(name, kind=kind, attributes=attributes, start_time=start_time) as current:
             try:
                 yield
+            except BaseException as error:
+                module = type(error).__module__
+                current.set_attribute("error.type", f"{module}.{type(error).__qualname__}".removeprefix("builtins."))
+                current.set_status(trace.StatusCode.ERROR)
+                raise
             finally:
                 if call.id:
                     current.set_attribute("messaging.message.id", call.id)
@@ -42,12 +50,18 @@ def instrument(app: App, *, tracer_provider: trace.TracerProvider | None = None)
             propagate.inject(call.headers)
             yield
 
-    @app.around_run
     @contextmanager
-    def trace_run(call: TaskCall) -> Iterator[None]:
+    def trace_attempt(call: TaskCall, start_time: int | None = None) -> Iterator[None]:
         token = context.attach(propagate.extract(call.headers))
         try:
-            with span("process", trace.SpanKind.CONSUMER, call):
+            with span("process", trace.SpanKind.CONSUMER, call, start_time):
                 yield
         finally:
             context.detach(token)
+
+    def trace_loss(call: TaskCall, error: Exception, seconds: float) -> None:
+        with suppress(type(error)), trace_attempt(call, time.time_ns() - int(seconds * 1e9)):
+            raise error
+
+    app.around_run(trace_attempt)
+    app._loss_hooks.append(trace_loss)

@@ -2,24 +2,28 @@
 
 import asyncio
 import contextlib
+import contextvars
 import os
 import random
 import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Coroutine, Iterator, Mapping
 from importlib import metadata
 from pathlib import Path
-from typing import Self
+from typing import Any, Self
 
 from ._blocking import Client, connect
 from ._connector import Connector
 from ._errors import FailedPreconditionError, UnavailableError, UnsupportedError
-from ._failures import reason_of
+from ._failures import Reject, reason_of
+from ._native import Message
 from ._tasks.app import App
-from ._tasks.execution import Request, add_follow_ups, execute
+from ._tasks.call import NAME_HEADER
+from ._tasks.execution import decode_call, execute
 from ._types import Duration
+from ._waiting import block_on
 
 __all__ = ["Cluster", "run_tasks"]
 
@@ -141,15 +145,28 @@ def run_tasks(app: App, *, limit: int = 1_000) -> int:
     if not Connector.test_cluster:
         raise FailedPreconditionError("run_tasks needs the fixture `posthaste_cluster`, or Cluster.as_default()")
     client, count = Client(app._connector), 0
+    subscribers = {it._subscriber_queue: it for it in app._tasks.values() if it._topic}
+    for queue, task in subscribers.items():
+        client.topic(task._topic or "").subscribe(queue, match=task._match, where=task._where, replace=True)
+
+    def next_message() -> Message | None:
+        return next((it for name in app._sources(app._queues) for it in client.queue(name).receive(lease="12h")), None)
+
+    def run(coroutine: Coroutine[Any, Any, None]) -> None:
+        runner.run(coroutine, context=contextvars.copy_context())
+
     with contextlib.closing(asyncio.Runner(loop_factory=asyncio.new_event_loop)) as runner:
-        while message := next((it for name in app._queues for it in client.queue(name).receive(lease="12h")), None):
+        while message := next_message():
             try:
                 if (count := count + 1) > limit:
                     raise FailedPreconditionError(
                         f"tasks are still due after {limit} calls; end the cycle, or raise limit="
                     )
-                follow_ups = execute(app, Request.of(message), runner)
-                add_follow_ups(client.transaction().ack(message), follow_ups).commit()
+                subscriber = subscribers.get(message.queue) if message.topic else None
+                if not (name := subscriber.name if subscriber else message.headers.get(NAME_HEADER)):
+                    raise Reject(f"the message is not a call of a task: it has no header `{NAME_HEADER}`")
+                follow_ups = execute(*decode_call(app, name, message), app._run_in_test or run, is_limited=False)
+                block_on(client._connect().commit([message], follow_ups))
             except BaseException as error:
                 client.queue(message.queue).reject(message, reason=reason_of(error))
                 raise

@@ -104,3 +104,9 @@ pub(crate) fn in_range<T: TryFrom<i64>>(
 pub(crate) fn seconds(duration: Span) -> f64 {
     duration.0.as_secs_f64()
 }
+
+/// Converts a size such as "512M" to bytes.
+#[pyfunction]
+pub(crate) fn size(text: &str) -> Result<u64, Error> {
+    Ok(text.parse::<quantities::Size>().map_err(Error::invalid)?.0)
+}

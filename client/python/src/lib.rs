@@ -9,7 +9,10 @@ mod connection;
 mod convert;
 mod dropped;
 mod error;
+mod frames;
 mod message;
+mod pool;
+mod pool_process;
 mod process_local;
 mod queue;
 mod schedule;
@@ -24,9 +27,11 @@ mod _native {
     use crate::{
         call::{Call, Notifier},
         connection::{Connection, connect},
-        convert::seconds,
+        convert::{seconds, size},
         dropped::Dropped,
+        frames::{Request, finished_frame},
         message::{Message, NewMessage, Receipt},
+        pool::{Pool, processor_count},
         queue::Queue,
         schedule::Schedule,
         topic::Topic,

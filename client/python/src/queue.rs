@@ -4,12 +4,12 @@ use crate::call::{Call, Output, WithWarnings};
 use crate::connection::Connection;
 use crate::convert::{Json, Span, counters, in_range};
 use crate::error::Error;
-use crate::message::{Message, NewMessage, Receipt, Source};
+use crate::message::{Message, NewMessage, Receipt, Source, parse_id};
 use crate::settings::{Changes, Settings};
 use client::Withdrawal;
 use gateway::schedule_forms::schedule_json;
 use gateway::warnings;
-use posthaste::{Accepted, ErrorKind, ReceiveMode, Received, Settled, Settlement};
+use posthaste::{Accepted, ErrorKind, Precondition, ReceiveMode, Received, Settled, Settlement};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
@@ -24,13 +24,15 @@ pub(crate) struct Queue {
     pub(crate) connection: Py<Connection>,
     pub(crate) name: Arc<str>,
     has_transient_ids: bool,
+    precondition: Precondition,
 }
 
 #[pymethods]
 impl Queue {
     #[new]
-    fn new(connection: Py<Connection>, name: &str, transient_ids: bool) -> Self {
-        Self { connection, name: name.into(), has_transient_ids: transient_ids }
+    fn new(connection: Py<Connection>, name: &str, transient_ids: bool, must_exist: bool) -> Self {
+        let precondition = if must_exist { Precondition::Exists } else { Precondition::None };
+        Self { connection, name: name.into(), has_transient_ids: transient_ids, precondition }
     }
 
     fn send(&self, message: NewMessage) -> Result<Call, Error> {
@@ -106,15 +108,27 @@ impl Queue {
         })
     }
 
-    fn failure(&self, message: &Message) -> Result<Call, Error> {
-        self.check_owns(message)?;
-        let message = message.id_and_position();
+    fn get(&self, id: &Bound<'_, PyAny>) -> PyResult<Call> {
+        let (id, name) = (parse_id(id)?, Arc::clone(&self.name));
+        Ok(self.call(async move |queue| {
+            Ok(queue.get(id).await?.map(|it| Message::new(&name, Source::Browsed(it))))
+        })?)
+    }
+
+    fn remove(&self, id: &Bound<'_, PyAny>) -> PyResult<Call> {
+        let id = parse_id(id)?;
+        Ok(self.call(async move |queue| Ok(queue.remove(&[id]).await? == [true]))?)
+    }
+
+    fn failures(&self, messages: Vec<PyRef<'_, Message>>) -> Result<Call, Error> {
+        messages.iter().try_for_each(|it| self.check_owns(it))?;
+        let messages = Vec::from_iter(messages.iter().map(|it| it.id_and_position()));
         self.call(async move |queue| {
-            let failure = queue.details(&[message]).await?.pop().flatten().and_then(|it| it.failure);
-            Ok(Json(failure.map_or(Value::Null, |it| {
+            let failures = queue.details(&messages).await?.into_iter().map(|it| it?.failure);
+            Ok(Json(Value::from_iter(failures.map(|failure| failure.map_or(Value::Null, |it| {
                 let (cause, reason) = (it.cause.name(), it.cause.reason());
                 json!({"queue": it.queue, "deliveries": it.deliveries, "cause": cause, "reason": reason})
-            })))
+            })))))
         })
     }
 
@@ -205,8 +219,10 @@ impl Queue {
         output: fn(Vec<Accepted>) -> T,
     ) -> Result<Call, Error> {
         let (name, is_transient) = (Arc::clone(&self.name), self.has_transient_ids);
+        let precondition = self.precondition;
         self.connection.get().spawn(move |session, reply| {
-            let (queue, order) = (session.client.queue(&*name), session.hold_later_calls());
+            let (queue, order) =
+                (session.client.queue(&*name).provided(precondition), session.hold_later_calls());
             let queue = if is_transient { queue.with_transient_ids() } else { queue };
             async move {
                 let enqueued = queue.enqueue(NewMessage::batch(messages)).await;

@@ -109,6 +109,7 @@ impl Shared {
         if matches!(
             event,
             WorkEvent::LeaseLost { .. }
+                | WorkEvent::Deleted { .. }
                 | WorkEvent::CallFailed(_)
                 | WorkEvent::Throttled { .. }
                 | WorkEvent::Recovered

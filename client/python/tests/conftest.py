@@ -3,7 +3,7 @@ import sys
 import textwrap
 
 import pytest
-from support import Module
+from support import TASKS, Module
 
 
 @pytest.fixture
@@ -51,3 +51,13 @@ def module(tmp_path):
         with process:
             process.kill()
         print(process.args, process.output()[-4_000:], sep="\n")
+
+
+@pytest.fixture
+def worker(module, tmp_path):
+    def start(*flags, more=""):
+        (tmp_path / "new").write_text(TASKS + more)
+        (tmp_path / "new").replace(tmp_path / "tasks.py")
+        return module("posthaste", "worker", "tasks:app", "--processes=1", *flags)
+
+    return start

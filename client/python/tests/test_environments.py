@@ -66,7 +66,7 @@ def test_calls_and_workers_cooperate_with_gevent(queue, python):
         sys.stderr = sys.stdout
         posthaste.connect().queue("jobs").enqueue(bytes(20 << 20))
     """)
-    assert "TooLargeError" in process.stdout.read() and process.wait() == 0 and counts(queue) == (0, 0, 0)
+    assert "TooLargeError" in process.stdout.read() and process.wait() == 1 and counts(queue) == (0, 0, 0)
 
 
 @in_event_loop
@@ -106,20 +106,17 @@ def test_the_command_line_worker_waits_too(posthaste_cluster, queue):
         assert worker.wait() == 0 and "waiting for the cluster" in said
 
 
-def test_a_replaced_cluster_is_reported_before_any_timeout(posthaste_cluster, caplog):
+def test_a_replaced_cluster_is_reported_before_any_timeout(posthaste_cluster):
     queue = posthaste.connect(timeout="1h").queue("jobs")
     queue.send("x")
-    worker = threading.Thread(
-        target=queue.work, args=[print], kwargs={"stop": (stop := threading.Event())}, daemon=True
-    )
-    worker.start()
-    until(lambda: counts(queue) == (0, 0, 0))
-    posthaste_cluster.kill(1)
-    shutil.rmtree(posthaste_cluster._data(1))
-    posthaste_cluster.start(1)
-    for call in (queue.describe, lambda: queue.send("x")):
-        with pytest.raises(posthaste.UnavailableError, match="cluster was replaced.*restart this process"):
-            call()
-    until(lambda: "cluster was replaced" in caplog.text)
-    stop.set()
-    worker.join()
+    with ThreadPoolExecutor() as pool:
+        worker = pool.submit(queue.work, print)
+        until(lambda: counts(queue) == (0, 0, 0))
+        posthaste_cluster.kill(1)
+        shutil.rmtree(posthaste_cluster._data(1))
+        posthaste_cluster.start(1)
+        for call in (queue.describe, lambda: queue.send("x")):
+            with pytest.raises(posthaste.UnavailableError, match="cluster was replaced.*restart this process"):
+                call()
+        with pytest.raises(posthaste.FailedPreconditionError, match="cluster was replaced"):
+            worker.result()

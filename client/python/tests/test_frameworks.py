@@ -9,7 +9,7 @@ import sys
 import pytest
 from support import DOCS, counts, until
 
-PAGE = (DOCS / "guide/tasks.md").read_text()
+PAGE = "".join((DOCS / f"guide/{it}.md").read_text() for it in ("tasks", "django"))
 FILES = dict(re.findall(r"^```python (\S+)\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL))
 WORKER, DJANGO_WORKER = (shlex.split(it) for it in re.findall(r"python -m (posthaste worker .*)", PAGE))
 
@@ -45,12 +45,17 @@ seen = []
 async def record(context, value):
     seen.append((value, context.attempt, context.task_result.id == posthaste.current_call().id))
 
+@task
+async def count_users():
+    seen.append(await User.objects.acount())
+
 class Unprepared(TestCase):
     def test_no_task_reaches_the_real_cluster(self):
         self.assertRaisesRegex(posthaste.FailedPreconditionError, "as_default", welcome.enqueue, 1)
 
 class Tests(TestCase):
     def setUp(self):
+        seen.clear()
         self.enterContext(self.enterContext(Cluster()).as_default())
 
     def test_what_the_backend_declares(self):
@@ -63,6 +68,28 @@ class Tests(TestCase):
         self.assertFalse(record.get_backend().supports_get_result)
         self.assertRaises(NotImplementedError, result.refresh)
         self.assertRaises(TypeError, record.enqueue, timezone.now())
+
+    def test_the_defaults_of_all_senders_rank_equally(self):
+        other = posthaste.django.app.task(lambda it: seen.append((it,)), name="other")
+        record.using(priority=-2).enqueue(6), record.using(priority=-1).enqueue(5)
+        record.enqueue(2), other.send(3), record.enqueue(4), other.options(priority=50).send(1)
+        run_tasks(posthaste.django.app)
+        self.assertEqual([it[0] for it in seen], [1, 2, 3, 4, 5, 6])
+        posthaste.connect().queue("default").update(grouped=True)
+        record.enqueue("in a grouped queue")
+
+    def test_subclasses_arrive_as_plain_json(self):
+        from django.db import models
+        from django.utils.safestring import mark_safe
+        record.enqueue([mark_safe("<b>"), models.TextChoices("Size", "S").S, {"n": models.IntegerChoices("Rank", "A").A}])
+        run_tasks(posthaste.django.app)
+        self.assertEqual(repr(seen[0][0]), repr(["<b>", "S", {"n": 1}]))
+
+    def test_an_async_task_sees_the_transaction_of_its_test(self):
+        User.objects.create_user("bob")
+        count_users.enqueue()
+        run_tasks(posthaste.django.app)
+        self.assertEqual(seen, [User.objects.count()])
 
     def test_signals_and_errors(self):
         states = []
@@ -109,6 +136,7 @@ def test_the_tasks_of_the_manual_run_and_type_check(client, module, tmp_path):
     assert succeeds(module("send")) and succeeds(module("pytest", "test_shop.py"))
     module(*WORKER).expect("(?s)charging, attempt 1.*invoice for order 17")
     until(lambda: counts(client.queue("mail")) == (0, 0, 1))
+    assert succeeds(module("shop.more"))
     assert succeeds(module("mypy", "--strict", "shop", "send.py", "test_shop.py"))
 
 
@@ -123,14 +151,14 @@ def test_one_trace_spans_a_fastapi_request_and_its_tasks(posthaste_cluster, modu
     worker.expect("serving")
     assert request(server, "POST", "/orders/17") == 200
     worker.expect("(?s)charge runs for acme.*invoice for order 17")
-    steps = [f"{step} shop.tasks.{task}" for task in ("charge", "send_invoice") for step in ("send", "process")]
+    steps = [f"{step} {queue}" for queue in ("default", "mail") for step in ("send", "process")]
     assert_trace(tmp_path, "POST /orders/{order_id}", *steps)
 
 
 @pytest.mark.skipif(sys.version_info < (3, 12), reason="Django 6 needs Python 3.12")
 def test_one_trace_spans_a_django_request_and_its_task(posthaste_cluster, module, tmp_path, monkeypatch):
     assert succeeds(module("django", "startproject", "mysite", "."))
-    append(tmp_path, FILES)
+    append(tmp_path, {name: text for name, text in FILES.items() if "outbox" not in name})
     rest = {
         "settings.py": "INSTALLED_APPS += ['mysite']" + TRACING,
         "urls.py": "from .views import sign_up\nurlpatterns += [path('users/<name>', sign_up)]",
@@ -143,5 +171,37 @@ def test_one_trace_spans_a_django_request_and_its_task(posthaste_cluster, module
     server = module("uvicorn", "mysite.wsgi:application", "--interface=wsgi", "--port=0")
     assert request(server, "GET", "/users/ann") == 200
     module(*DJANGO_WORKER).expect("welcome, ann")
-    assert_trace(tmp_path, "GET users/<name>", "send mysite.tasks.welcome", "process mysite.tasks.welcome")
-    module("django", "test", "mysite").expect(r"Ran 3 tests.*\s+OK")
+    assert_trace(tmp_path, "GET users/<name>", "send default", "process default")
+    module("django", "test", "mysite").expect(r"Ran 6 tests.*\s+OK")
+
+
+KILLED = """
+import os, time
+from django.tasks import signals, task
+@task
+def hang(): time.sleep(600)
+@task(priority=-1)
+async def crash(): os._exit(1)
+signals.task_finished.connect(lambda task_result, **_: print(task_result.status, task_result.errors[0].exception_class_path), weak=False)
+"""
+
+
+@pytest.mark.skipif(sys.version_info < (3, 12), reason="Django 6 needs Python 3.12")
+def test_a_killed_attempt_has_its_span_and_its_signal(posthaste_cluster, module, tmp_path, monkeypatch):
+    assert succeeds(module("django", "startproject", "mysite", "."))
+    settings = FILES["mysite/settings.py"].replace('"2m"', "1").replace('"RETRIES": 5', '"RETRIES": 0')
+    append(
+        tmp_path / "mysite", {"settings.py": settings + "INSTALLED_APPS += ['mysite']" + TRACING, "tasks.py": KILLED}
+    )
+    monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "mysite.settings")
+    assert succeeds(module("django", "shell", "-c", "from mysite.tasks import *; crash.enqueue(); hang.enqueue()"))
+    module(*DJANGO_WORKER, "--processes=1").expect(
+        "(?s)FAILED builtins.TimeoutError.*FAILED builtins.ChildProcessError"
+    )
+    until(lambda: (tmp_path / "spans").read_text().count('"process default') == 2)
+    spans = [it for it in map(json.loads, (tmp_path / "spans").read_text().splitlines()) if "process" in it["name"]]
+    found = [
+        (it["attributes"]["messaging.posthaste.task"], it["attributes"]["error.type"], bool(it["parent_id"]))
+        for it in spans
+    ]
+    assert found == [("mysite.tasks.hang", "TimeoutError", True), ("mysite.tasks.crash", "ChildProcessError", True)]

@@ -5,7 +5,9 @@ import signal
 import subprocess
 
 import pytest
-from support import counts, until
+from support import counts, in_event_loop, until
+
+import posthaste
 
 PRELUDE = """
 import atexit, multiprocessing
@@ -51,9 +53,32 @@ def test_a_process_completes_its_sends(posthaste_cluster, queue, python, ending)
 @pytest.mark.parametrize("ending", ENDINGS)
 def test_a_process_reports_its_failed_sends(queue, python, ending):
     queue.update(max_messages=999, overflow="reject")
-    assert "1 enqueued send(s) to queue jobs failed: QuotaExceededError" in python(PRELUDE + ending).stdout.read()
+    is_forked = "multiprocessing" in ending
+    process = python(
+        PRELUDE + (f"(it := {ending[:-8]}).start(); it.join(); sys.exit(it.exitcode)" if is_forked else ending)
+    )
+    assert "1 enqueued send(s) to queue jobs failed: QuotaExceededError" in process.stdout.read()
+    assert process.wait() == 1
 
 
-def test_a_running_process_reports_them_too(queue, caplog):
+def test_a_failed_exit_loses_no_buffered_output_and_a_failure_that_was_read_is_none(queue, python, tmp_path):
+    script = "file = open(sys.argv[1], 'w'); file.write('kept'); it = posthaste.connect().queue('jobs').enqueue(bytes(20 << 20))"
+    assert python(script, tmp_path / "file").wait() == 1 and (tmp_path / "file").read_text() == "kept"
+    late_read = "\ntime.sleep(0.5)\ntry: it.result()\nexcept posthaste.TooLargeError: pass"
+    assert python(script + late_read, tmp_path / "file").wait() == 0
+
+
+@in_event_loop
+async def test_closing_a_client_raises_an_unseen_failure(queue):
+    with pytest.raises(posthaste.TooLargeError, match="2 enqueued"), posthaste.connect() as client:
+        [client.queue("jobs").enqueue(bytes(20 << 20)) for _ in range(2)]
+    with pytest.raises(posthaste.TooLargeError):
+        async with posthaste.connect() as client:
+            await client.queue("jobs").enqueue(bytes(20 << 20))
+
+
+def test_a_running_process_reports_them_too(client, queue, caplog):
     queue.enqueue(bytes(20 << 20))
     until(lambda: "TooLargeError" in caplog.text)
+    with pytest.raises(posthaste.TooLargeError):
+        client.close()

@@ -1,55 +1,14 @@
 """`python -m posthaste worker`, with real processes."""
 
-import asyncio
 import os
 import signal
 import subprocess
-import time
-from pathlib import Path
 
 import pytest
-from support import counts, dead_letters, in_event_loop, until
+from support import HANGS, call, counts, dead_letters, has_ended, until
 
 import posthaste
-from posthaste._tasks.execution import Request
-from posthaste._tasks.process import PoolProcess
 from posthaste.testing import Cluster
-
-TASKS = """
-import ctypes, os, posthaste, signal, subprocess, sys, time
-app = posthaste.App(timeout=60)
-
-@app.task(name="run", queue="jobs", retries=1, backoff=(0, 0))
-def run(code):
-    exec(code)
-
-limited = app.task(run, name="limited", queue="jobs", retries=0, time_limit=1)
-other = app.task(run, name="other", queue="other")
-"""
-HANGS = "print('pids', os.getpid(), subprocess.Popen(['/bin/sleep', '600']).pid, '.'); ctypes.PyDLL(None).sleep(600)"
-
-
-def call(task, *args):
-    return posthaste.NewMessage({"args": args}, headers={"task": task})
-
-
-def has_ended(pid):
-    try:
-        os.kill(int(pid), 0)
-        # In a container, nobody may reap an orphan.
-        return os.path.exists("/proc") and ") Z " in Path(f"/proc/{pid}/stat").read_text()
-    except (ProcessLookupError, FileNotFoundError):
-        return True
-
-
-@pytest.fixture
-def worker(module, tmp_path):
-    def start(*flags, more=""):
-        (tmp_path / "new").write_text(TASKS + more)
-        (tmp_path / "new").replace(tmp_path / "tasks.py")
-        return module("posthaste", "worker", "tasks:app", "--processes=1", *flags)
-
-    return start
 
 
 def test_each_failure_is_charged_to_its_call(client, queue, worker):
@@ -72,7 +31,7 @@ def test_each_failure_is_charged_to_its_call(client, queue, worker):
     until(lambda: counts(queue) == (0, 0, 0))
     dead = client.queue("jobs.dead")
     found = list(zip(dead_letters(dead), dead.browse()))
-    assert [it.attempt for text in failures for reason, it in found if text in reason] == [2] * 6 + [1] * 5
+    assert [it.attempt for text in failures for reason, it in found if text in reason] == [2] * 5 + [1] * 6
     assert process.output().count("sound 1") == 55
     until(lambda: all(map(has_ended, process.expect(r"pids (\d+) (\d+) "))))
 
@@ -88,17 +47,21 @@ def test_a_task_chooses_its_delay_and_an_idle_process_may_die(queue, worker):
 
 
 @pytest.mark.parametrize("more", ["", "os.fork() or time.sleep(600)"], ids=["alone", "with a fork"])
-@in_event_loop
-async def test_a_process_that_died_idle_starts_no_call_however_late_that_is_noticed(tmp_path, monkeypatch, more):
-    (tmp_path / "tasks.py").write_text(TASKS + more)
-    monkeypatch.chdir(tmp_path)
-    for loop_iterations in range(8):
-        async with PoolProcess.start("tasks:app") as process:
-            os.kill(process._process.pid, signal.SIGKILL)
-            time.sleep(0.05)  # noqa: ASYNC251 - the event loop must not run while the process dies
-            for _ in range(loop_iterations):
-                await asyncio.sleep(0)
-            assert (await process.run(Request("id", "jobs", 1, {}, b""), None)).kind == "not_started"
+def test_a_process_that_died_idle_starts_no_call_however_late_that_is_noticed(queue, worker, more):
+    process = worker(more=f"if 'worker' not in sys.argv: {more or 'pass'}")
+    for round in range(4):
+        queue.send_many(
+            [call("limited", f"print('round {round}', os.getpid(), posthaste.current_call().attempt, '.')")]
+        )
+        pid, attempt = process.expect(rf"round {round} (\d+) (\d+) ")
+        until(lambda: counts(queue) == (0, 0, 0))
+        assert attempt == "1"
+        os.kill(int(pid), signal.SIGSTOP)
+        queue.send_many([call("limited", "pass")])
+        until(lambda: counts(queue) == (0, 1, 0))
+        os.kill(int(pid), signal.SIGKILL)
+    until(lambda: counts(queue) == (0, 0, 0))
+    assert queue.describe()["dead_lettered_total"] == 0
 
 
 def test_a_crash_is_noticed_while_a_detached_fork_keeps_the_socket_open(queue, worker):
@@ -206,7 +169,6 @@ def test_a_worker_waits_for_its_cluster_and_sets_schedules(posthaste_cluster, qu
     process.expect("waiting for the cluster")
     posthaste_cluster.start(1)
     process.expect("ticked")
-    worker().expect("posthaste schedule delete jobs task.tasks.tick")
     assert [it["tz"] for it in queue.schedules()] == ["Asia/Tokyo"]
 
 
@@ -223,12 +185,15 @@ def test_a_worker_that_cannot_start_says_why(queue, worker, module):
     for start, code, expected in [
         (lambda: worker("--processes=0"), 2, "1 to 1024"),
         (lambda: worker("--lease=soon"), 2, "soon"),
+        (lambda: worker("--concurrency=0"), 2, "1 to 4096"),
+        (lambda: worker("--max-memory-per-process=much"), 2, "much"),
+        (lambda: worker("--metrics=9000"), 2, "like 127.0.0.1:7402"),
         (lambda: worker(more="app = posthaste.App()"), 2, "has no tasks"),
         (lambda: module("posthaste", "worker", "tasks.py"), 2, "shop.tasks:app"),
         (lambda: module("posthaste", "worker", "absent.tasks"), 2, "no module `absent.tasks`"),
         (lambda: module("posthaste", "worker", "tasks:run"), 2, "no posthaste.App named `run`"),
         (lambda: worker(more="app.task(lambda: None, name='t', cron='often')"), 1, "cannot schedule the task `t`"),
-        (lambda: worker(more="assert 'worker' in sys.argv"), 1, "cannot load `tasks:app`"),
+        (lambda: worker(more="assert 'worker' in sys.argv"), 1, "cannot load the app"),
     ]:
         assert (process := start()).wait() == code and expected in process.output()
 

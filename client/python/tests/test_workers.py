@@ -176,7 +176,7 @@ async def test_a_lost_lease_cancels_its_task(queue, reason, caplog):
 
     async with posthaste.connect() as client:
         await client.queue("jobs").work(handler, lease=1, stop=(stop := asyncio.Event()))
-    assert "lost its lease" in caplog.text
+    assert "was deleted" in caplog.text
 
 
 @in_event_loop

@@ -5,10 +5,9 @@
 //! outcome. Next: `peers` for denials.
 
 use super::{Driver, Session};
+use crate::error::REPLACED;
 use crate::handover::{IdempotentRequest, Route, WaitingCaller};
 use tokio::time::Instant;
-
-const REPLACED: &str = "the cluster was replaced: its addresses now belong to a new one; connect again, or restart this process";
 
 impl Driver {
     pub(super) fn fail_if_cluster_is_replaced(&mut self) {

@@ -22,18 +22,23 @@ pub(super) async fn start<F: Future>(call: F) -> impl Future<Output = F::Output>
     }
 }
 
+pub(super) fn is_cluster_replaced(error: &QueueError) -> bool {
+    matches!(error, QueueError::Call(error) if error.is_cluster_replaced())
+}
+
 /// Whether the same call may succeed later.
 pub(super) fn is_transient(error: &QueueError) -> bool {
-    matches!(
-        error,
-        QueueError::Full(_)
-            | QueueError::Call(
-                CallError::Unknown(_)
-                    | CallError::Rejected(
-                        Rejected::Deadline { .. }
-                            | Rejected::NoSpace(_)
-                            | Rejected::BodyLost { .. },
-                    ),
-            )
-    )
+    !is_cluster_replaced(error)
+        && matches!(
+            error,
+            QueueError::Full(_)
+                | QueueError::Call(
+                    CallError::Unknown(_)
+                        | CallError::Rejected(
+                            Rejected::Deadline { .. }
+                                | Rejected::NoSpace(_)
+                                | Rejected::BodyLost { .. },
+                        ),
+                )
+        )
 }

@@ -10,6 +10,9 @@ pub enum WorkError {
     /// A call failed, for example for a missing permission. A worker ends only if a retry cannot help.
     #[error(transparent)]
     Queue(#[from] QueueError),
+    /// Another cluster has taken over the addresses, as after a restore. Only a new client reaches it.
+    #[error("the cluster was replaced: its addresses now belong to a new one; restart the worker")]
+    ClusterReplaced,
     /// An option is out of range. Nothing was received.
     #[error("the worker's {option} is {found}; it must be {allowed}")]
     #[non_exhaustive]

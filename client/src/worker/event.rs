@@ -46,17 +46,27 @@ pub enum WorkEvent {
         /// The number of the delivery, from 1.
         attempt: u32,
     },
+    /// A message was deleted while its job ran. The handler no longer runs.
+    #[non_exhaustive]
+    Deleted {
+        /// The message's id.
+        id: MessageId,
+        /// The number of the delivery, from 1.
+        attempt: u32,
+    },
     /// A call to the cluster has failed.
     CallFailed(QueueError),
-    /// All recent jobs have failed, so the worker receives one message per interval until a job succeeds.
+    /// All recent jobs of one kind have failed, so the worker retries one of them per interval until one succeeds.
     #[non_exhaustive]
     Throttled {
         /// How many different messages have failed in a row.
         failures: usize,
         /// The interval doubles up to this.
         interval_max: Duration,
+        /// The kind, which is the header `task` of its messages.
+        task: Option<String>,
     },
-    /// A job of a throttled worker has succeeded, and the worker is back at full speed.
+    /// A job of a throttled kind has succeeded, and that kind is back at full speed.
     Recovered,
 }
 
@@ -77,13 +87,19 @@ impl fmt::Display for WorkEvent {
                 "message {id}, attempt {attempt}, has lost its lease; if this recurs, choose a longer lease"
             ),
             Self::CallFailed(error) => write!(f, "a call to the cluster has failed: {error}"),
-            Self::Throttled { failures, interval_max } => write!(
-                f,
-                "{failures} messages in a row have failed, so the worker slows down to one every {interval_max:?} \
-                 until a job succeeds; check what its jobs depend on"
-            ),
+            Self::Deleted { id, attempt } => {
+                write!(f, "message {id} was deleted, so attempt {attempt} is cancelled")
+            }
+            Self::Throttled { failures, interval_max, task } => {
+                let of = task.as_ref().map(|it| format!(" of task {it:?}")).unwrap_or_default();
+                write!(
+                    f,
+                    "{failures} messages{of} in a row have failed, so their retries slow down to one every \
+                     {interval_max:?} until one succeeds; check what these jobs depend on"
+                )
+            }
             Self::Recovered => {
-                f.write_str("a job has succeeded, so the worker is back at full speed")
+                f.write_str("a throttled job has succeeded, so its kind is back at full speed")
             }
         }
     }

@@ -4,12 +4,13 @@
 //! get several of the same group, which could only wait for each other. This way the cluster keeps the order of groups,
 //! and the worker need not know whether the queue has any.
 
+use super::admission::Decision;
 use super::calls::{RETRY_PAUSE, is_transient, start};
 use super::event::WorkEvent;
 use super::isolation::Isolation;
 use super::job::{Job, SettleGuard};
 use super::options::WorkOptions;
-use super::settler::{Held, Request, Unsettled};
+use super::settler::{Held, Request, Unsettled, Verdict};
 use super::throttle::Throttle;
 use crate::api::millis;
 use crate::compact::{CompactCalls, ReceiveOptions};
@@ -19,6 +20,7 @@ use crate::message::Delivery;
 use crate::queue::{Queue, QueueError};
 use queues::ReceiveMode;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep};
@@ -73,6 +75,8 @@ pub(super) struct Intake<'a> {
     settler: mpsc::UnboundedSender<Request>,
     unanswered: UnansweredReceives,
     isolation: Isolation,
+    /// The jobs of this round that the throttle has not admitted yet.
+    doubtful: Vec<Job>,
     /// The jobs of this round that may be last deliveries.
     redelivered: Vec<Job>,
 }
@@ -99,6 +103,7 @@ impl<'a> Intake<'a> {
             settler,
             unanswered,
             isolation,
+            doubtful: Vec::new(),
             redelivered,
         }
     }
@@ -111,6 +116,7 @@ impl<'a> Intake<'a> {
             let asked = slots.len();
             let held_nothing = asked + self.slots.available_permits() == self.options.concurrency;
             let received = self.receive(slots).await;
+            self.admit_or_defer_doubtful().await;
             let has_paused = self.hand_over_redelivered().await;
             match received {
                 Ok(_) if has_paused => round_max = 1,
@@ -119,12 +125,17 @@ impl<'a> Intake<'a> {
                 }
                 Ok(count) => {
                     let is_idle = held_nothing && count == 0;
-                    if is_idle && self.options.ends_when_empty && !self.unanswered.may_hold_leases()
+                    if is_idle
+                        && self.options.ends_when_empty
+                        && !self.unanswered.may_hold_leases()
+                        && !self.throttle.has_deferred_messages()
                     {
                         break;
                     }
                     round_max = count.max(1);
+                    self.set_drained(true);
                     self.unless_stopped(self.wait_for_messages(is_idle)).await;
+                    self.set_drained(false);
                 }
                 Err(error) if is_transient(&error) => {
                     self.options.report(&WorkEvent::CallFailed(error));
@@ -148,11 +159,14 @@ impl<'a> Intake<'a> {
         }
     }
 
-    /// Waits for a free slot and for the throttle, and takes up to `max`.
+    fn set_drained(&self, is_drained: bool) {
+        self.options.is_drained.iter().for_each(|it| it.store(is_drained, Ordering::Relaxed));
+    }
+
+    /// Waits for a free slot, and takes up to `max`.
     async fn free_slots(&self, max: usize) -> Vec<OwnedSemaphorePermit> {
         let mut reserved = self.free_slot_within_capacity().await;
         let first = reserved.split(1).expect("at least one");
-        let max = max.min(self.throttle.admit().await);
         let more = std::iter::from_fn(|| Arc::clone(&self.slots).try_acquire_owned().ok());
         std::iter::once(first).chain(more).take(max).collect()
     }
@@ -200,8 +214,8 @@ impl<'a> Intake<'a> {
     }
 
     fn hand_over(&mut self, delivery: Delivery, slot: OwnedSemaphorePermit, asked_at: Instant) {
-        self.throttle.on_delivery();
-        let lease = self.leases.insert(delivery.handle, self.options.lease, asked_at);
+        let lease =
+            self.leases.insert(delivery.message.id, delivery.handle, self.options.lease, asked_at);
         #[cfg(feature = "sim")]
         lease.report_belief(Some(delivery.leased_until));
         let held = Held {
@@ -209,6 +223,7 @@ impl<'a> Intake<'a> {
             attempt: delivery.attempt,
             lease,
             _slot: slot,
+            ticket: None,
             on_settled: None,
         };
         let guard = SettleGuard::new(held, self.settler.clone(), Arc::clone(self.options));
@@ -216,8 +231,38 @@ impl<'a> Intake<'a> {
         if asked_at.elapsed() > self.options.lease / 2 {
             return guard.abandon();
         }
-        let job = Job { delivery, guard };
-        match self.options.isolates_last_deliveries && job.delivery.attempt > 1 {
+        let mut job = Job { delivery, guard };
+        if self.options.is_throttled {
+            match self.doubtful.is_empty().then(|| self.throttle.decide(&job.delivery, false)) {
+                Some(Decision::Start(ticket)) => job.guard.admit(ticket),
+                _ => return self.doubtful.push(job),
+            }
+        }
+        self.on_admitted(job);
+    }
+
+    async fn admit_or_defer_doubtful(&mut self) {
+        for mut job in std::mem::take(&mut self.doubtful) {
+            let is_first_of_several = job.delivery.attempt == 1
+                && self.isolation.delivery_limit(self.queue).await.is_none_or(|it| it > 1);
+            loop {
+                match self.throttle.decide(&job.delivery, is_first_of_several) {
+                    Decision::Start(ticket) => {
+                        job.guard.admit(ticket);
+                        break self.on_admitted(job);
+                    }
+                    Decision::Wait(time) => self.throttle.wait(time).await,
+                    Decision::Refuse => {
+                        let delay = self.throttle.deferral(&job.delivery);
+                        break job.guard.settle(Verdict::Defer(delay));
+                    }
+                }
+            }
+        }
+    }
+
+    fn on_admitted(&mut self, job: Job) {
+        match self.options.runs_jobs_apart && job.delivery.attempt > 1 {
             true => self.redelivered.push(job),
             false => self.start_job(job),
         }

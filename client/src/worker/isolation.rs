@@ -31,6 +31,10 @@ impl Isolation {
         if self.budget() < PAUSE_MAX {
             return None;
         }
+        self.delivery_limit(queue).await
+    }
+
+    pub(super) async fn delivery_limit(&mut self, queue: &Queue) -> Option<u32> {
         if self.delivery_limit.is_none_or(|(_, at)| at.elapsed() >= DELIVERY_LIMIT_CACHE_TIME) {
             let Ok(description) = queue.describe().await else { return self.delivery_limit?.0 };
             let limit = description.settings.retention.max_deliveries;

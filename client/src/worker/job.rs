@@ -1,5 +1,6 @@
 //! A delivery that settles itself. Next: `settler`, which makes the calls.
 
+use super::admission::Ticket;
 use super::event::WorkEvent;
 use super::options::WorkOptions;
 use super::settler::{Held, Request, Verdict};
@@ -107,6 +108,15 @@ impl SettleGuard {
         settled
     }
 
+    pub(super) fn admit(&mut self, ticket: Ticket) {
+        self.held.as_mut().expect("settling consumes the guard").ticket = Some(ticket);
+    }
+
+    /// Settles without an event.
+    pub(super) fn settle(mut self, verdict: Verdict) {
+        self.submit(verdict, None);
+    }
+
     pub(super) fn ack(mut self) {
         self.submit(Verdict::Ack, None);
     }
@@ -129,7 +139,10 @@ impl SettleGuard {
     /// Gives the message back because its lease is lost, or nearly over. The cluster may still count it as leased.
     pub(super) fn abandon(mut self) {
         let Held { id, attempt, .. } = *self.held();
-        self.options.report(&WorkEvent::LeaseLost { id, attempt });
+        self.options.report(&match self.lease().is_deleted() {
+            true => WorkEvent::Deleted { id, attempt },
+            false => WorkEvent::LeaseLost { id, attempt },
+        });
         if self.is_started {
             self.submit(Verdict::Expire, None);
         }

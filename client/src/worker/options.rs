@@ -1,11 +1,13 @@
 //! A worker's options and their ranges.
 
 use super::backoff::RetryDelays;
+use super::deferral::DeferralSupport;
 use super::error::WorkError;
 use super::event::WorkEvent;
 use engine::limits;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -33,8 +35,13 @@ pub struct WorkOptions {
     pub(super) time_limit: Option<Duration>,
     pub(super) grace: Duration,
     pub(super) ends_when_empty: bool,
-    /// Not for a stream, whose reader may wait for several jobs before it settles one.
-    pub(super) isolates_last_deliveries: bool,
+    /// Whether a job may have to wait for others. Not for a stream, whose reader may hold several before it settles one.
+    pub(super) runs_jobs_apart: bool,
+    /// False if the reader of the stream applies the rules of admission itself.
+    pub(super) is_throttled: bool,
+    pub(super) deferrals: Arc<DeferralSupport>,
+    /// Set while the queue has no available message.
+    pub(super) is_drained: Option<Arc<AtomicBool>>,
     pub(super) capacity: Option<watch::Receiver<usize>>,
     observer: Option<Observer>,
 }
@@ -48,7 +55,10 @@ impl Default for WorkOptions {
             time_limit: None,
             grace: GRACE_DEFAULT,
             ends_when_empty: false,
-            isolates_last_deliveries: false,
+            runs_jobs_apart: false,
+            is_throttled: true,
+            deferrals: Arc::default(),
+            is_drained: None,
             capacity: None,
             observer: None,
         }
@@ -135,6 +145,7 @@ impl WorkOptions {
             WorkEvent::Failed { .. }
             | WorkEvent::Rejected { .. }
             | WorkEvent::LeaseLost { .. }
+            | WorkEvent::Deleted { .. }
             | WorkEvent::Throttled { .. }
             | WorkEvent::Recovered
             | WorkEvent::CallFailed(_) => {

@@ -88,7 +88,7 @@ impl Queue {
     where
         F: Future<Output = JobEnd> + Send + 'static,
     {
-        options.isolates_last_deliveries = options.concurrency > 1;
+        options.runs_jobs_apart = options.concurrency > 1;
         let (grace, time_limit) = (options.grace, options.time_limit);
         // Nothing is sent: dropping the receiver cancels the handlers.
         let (cancellation, cancel_on_drop) = mpsc::channel(1);

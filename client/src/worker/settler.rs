@@ -3,6 +3,7 @@
 //! A message keeps its slot and its lease until its settlement is answered, so the cluster never counts more leases for
 //! a worker than its concurrency, apart from those of unanswered receives.
 
+use super::admission::{Ending, Ticket};
 use super::backoff::RetryDelays;
 use super::calls::{RETRY_PAUSE, is_transient, start};
 use super::event::WorkEvent;
@@ -31,6 +32,7 @@ pub(super) struct Held {
     pub(super) attempt: u32,
     pub(super) lease: Arc<Lease>,
     pub(super) _slot: OwnedSemaphorePermit,
+    pub(super) ticket: Option<Ticket>,
     /// Tells by being dropped that the message is settled.
     pub(super) on_settled: Option<oneshot::Sender<()>>,
 }
@@ -51,6 +53,8 @@ pub(super) enum Verdict {
     Return,
     /// The lease ends now. Only the cluster knows whether an outage is to blame, and so whether the delivery counts.
     Expire,
+    /// Like `Return`, with a delay.
+    Defer(Duration),
 }
 
 /// A settlement that the cluster has not answered yet.
@@ -132,8 +136,9 @@ impl<'a> Settler<'a> {
             Verdict::Ack => 0,
             Verdict::Return => 1,
             Verdict::Expire => 2,
-            Verdict::Nack { .. } => 3,
-            Verdict::Reject { .. } => 4,
+            Verdict::Defer(_) => 3,
+            Verdict::Nack { .. } => 4,
+            Verdict::Reject { .. } => 5,
         });
         let handles = |is_wanted: fn(&Verdict) -> bool| -> Vec<Handle> {
             let wanted = batch.iter().filter(|request| is_wanted(&request.verdict));
@@ -153,6 +158,13 @@ impl<'a> Settler<'a> {
                 calls.push((handles.len(), start(settle_all(queue, handles, settlement)).await));
             }
         }
+        let deferrals = Vec::from_iter(batch.iter().filter_map(|it| match it.verdict {
+            Verdict::Defer(delay) => {
+                Some((it.held.lease.handle, Settlement::Defer { delay_millis: millis(delay) }))
+            }
+            _ => None,
+        }));
+        let deferring = start(defer_all(queue, &deferrals, self.options)).await;
         // Each nack has its own reason and delay, so it is a command of its own.
         let mut nacks = Vec::new();
         for Request { held, verdict, .. } in &*batch {
@@ -171,12 +183,14 @@ impl<'a> Settler<'a> {
                 .push(start(async move { Ok(queue.settle(&one).reason(reason).await?[0]) }).await);
         }
         let mut results = Vec::new();
+        let mut add = |count, answer: Result<Vec<Settled>, QueueError>| match answer {
+            Ok(settled) => results.extend(settled.into_iter().map(Ok)),
+            Err(error) => results.extend(std::iter::repeat_n(Err(error), count)),
+        };
         for (count, call) in calls {
-            match call.await {
-                Ok(settled) => results.extend(settled.into_iter().map(Ok)),
-                Err(error) => results.extend(std::iter::repeat_n(Err(error), count)),
-            }
+            add(count, call.await);
         }
+        add(deferrals.len(), deferring.await);
         for call in nacks {
             results.push(call.await);
         }
@@ -224,10 +238,7 @@ impl<'a> Settler<'a> {
             (Ok(Settled::Expired), Verdict::Ack) => {
                 self.options.report(&WorkEvent::LeaseLost { id, attempt });
             }
-            (
-                Ok(_),
-                Verdict::Nack { .. } | Verdict::Reject { .. } | Verdict::Return | Verdict::Expire,
-            ) => {}
+            (Ok(_), _) => {}
             (Err(error), _) => {
                 request.failures_while_stopping += u32::from(is_stopping);
                 if is_transient(&error)
@@ -238,12 +249,16 @@ impl<'a> Settler<'a> {
                 self.unsettled = Unsettled { count: self.unsettled.count + 1, cause: Some(error) };
             }
         }
-        match request.verdict {
-            Verdict::Ack => self.throttle.on_success(),
-            Verdict::Nack { delay: None, .. } => self.throttle.on_failure(id),
+        let backoff_max = self.options.backoff.map(|it| it.max);
+        let ending = match request.verdict {
+            Verdict::Ack => Ending::Succeeded,
+            Verdict::Nack { delay: None, .. } => {
+                Ending::Failed { id, backoff_max, penalty: Duration::ZERO }
+            }
             // A job that chooses a delay or a rejection has judged its message.
-            Verdict::Nack { .. } | Verdict::Reject { .. } | Verdict::Return | Verdict::Expire => {}
-        }
+            _ => Ending::Excused,
+        };
+        request.held.ticket.take().into_iter().for_each(|it| self.throttle.end(it, ending));
         self.leases.remove(request.held.lease.handle);
         None
     }
@@ -263,6 +278,24 @@ async fn settle_all(
         .into_iter()
         .map(|is_held| if is_held { Settled::Done } else { Settled::Expired })
         .collect())
+}
+
+/// A cluster below feature level 11 gets the messages back at once.
+async fn defer_all(
+    queue: &Queue,
+    deferrals: &[(Handle, Settlement)],
+    options: &WorkOptions,
+) -> Result<Vec<Settled>, QueueError> {
+    if deferrals.is_empty() {
+        return Ok(Vec::new());
+    }
+    match queue.settle(deferrals).await {
+        Err(QueueError::TooOld) => {
+            options.deferrals.on_refusal();
+            settle_all(queue, deferrals.iter().map(|it| it.0).collect(), Settlement::Return).await
+        }
+        answer => answer,
+    }
 }
 
 async fn nack(

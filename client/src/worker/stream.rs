@@ -1,7 +1,8 @@
 //! A queue as a stream of jobs, and the background task behind it. Next: `run`, which gives the jobs to a handler.
 
+use super::calls::is_cluster_replaced;
 use super::error::WorkError;
-use super::extender::keep_extending;
+use super::extender::{keep_extending, watch_for_deletions};
 use super::intake::Intake;
 use super::job::Job;
 use super::options::WorkOptions;
@@ -78,6 +79,9 @@ impl Stream for Jobs {
                     job.guard.is_started = true;
                     return Poll::Ready(Some(Ok(job)));
                 }
+                Some(Err(error)) if is_cluster_replaced(&error) => {
+                    return Poll::Ready(Some(Err(WorkError::ClusterReplaced)));
+                }
                 Some(Err(error)) => return Poll::Ready(Some(Err(error.into()))),
                 None => return Poll::Ready(None),
             }
@@ -101,6 +105,7 @@ async fn serve(
     let (receives, settlements) = tokio::select! {
         biased;
         never = keep_extending(&leases, &queue, &options) => match never {},
+        never = watch_for_deletions(&leases, &queue) => match never {},
         ended = async { tokio::join!(receiving, settling) } => ended,
     };
     let receives = receives.into_unsettled();

@@ -1,113 +1,69 @@
-//! Slows a worker down while all of its jobs fail, since the cause is then unlikely to be in the messages.
-//!
-//! Never stops it, or excuses a failure: a run of bad messages must still reach the dead-letter queue.
+//! Applies the rules of `admission` to a stream of jobs, for its intake and its settler.
 
+use super::admission::{Admission, Candidate, Change, Decision, Ending, Ticket, needs_reserve};
 use super::event::WorkEvent;
 use super::options::WorkOptions;
 use crate::leases::lock;
-use engine::ids::MessageId;
-use std::collections::BTreeSet;
+use crate::message::Delivery;
 use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-/// How many different messages must fail in a row. The retries of one message have their own back-off.
-const FAILED_MESSAGES_MIN: usize = 10;
-const INTERVAL_FIRST: Duration = Duration::from_millis(250);
-const INTERVAL_MAX: Duration = Duration::from_secs(10);
-
 pub(super) struct Throttle<'a> {
     options: &'a WorkOptions,
-    streak: Mutex<Streak>,
-    recovered: Notify,
-}
-
-/// The failures since the last success.
-#[derive(Default)]
-struct Streak {
-    /// At most [`FAILED_MESSAGES_MIN`].
-    failed: BTreeSet<MessageId>,
-    /// While throttled: the interval that must pass before the next receive, and when it began.
-    interval: Option<(Duration, Instant)>,
+    epoch: Instant,
+    admission: Mutex<Admission>,
+    ended: Notify,
 }
 
 impl<'a> Throttle<'a> {
     pub(super) fn new(options: &'a WorkOptions) -> Self {
-        Self { options, streak: Mutex::default(), recovered: Notify::new() }
+        Self { options, epoch: Instant::now(), admission: Mutex::default(), ended: Notify::new() }
     }
 
-    pub(super) fn on_failure(&self, id: MessageId) {
-        let (mut streak, interval_max) = (lock(&self.streak), self.interval_max());
-        if streak.interval.is_some() || interval_max.is_zero() {
-            return;
+    pub(super) fn decide(&self, delivery: &Delivery, is_first_of_several: bool) -> Decision {
+        let (mut admission, now) = (lock(&self.admission), self.epoch.elapsed());
+        let kind = delivery.message.task().unwrap_or_default();
+        if !self.options.deferrals.is_there() {
+            return Decision::Start(admission.start(now, kind));
         }
-        streak.failed.insert(id);
-        if streak.failed.len() == FAILED_MESSAGES_MIN {
-            streak.interval = Some((INTERVAL_FIRST.min(interval_max), Instant::now()));
-            drop(streak);
-            self.options
-                .report(&WorkEvent::Throttled { failures: FAILED_MESSAGES_MIN, interval_max });
-        }
+        let needs_reserve = self.options.runs_jobs_apart
+            && needs_reserve(admission.running(), self.options.concurrency);
+        admission.decide(now, Candidate { kind, is_first_of_several, needs_reserve })
     }
 
-    pub(super) fn on_success(&self) {
-        let ended = std::mem::take(&mut *lock(&self.streak));
-        if ended.interval.is_some() {
-            self.recovered.notify_waiters();
-            self.options.report(&WorkEvent::Recovered);
-        }
+    /// Waits for the end of a job, for at most `time`.
+    pub(super) async fn wait(&self, time: Duration) {
+        let _has_ended = timeout(time, self.ended.notified()).await.is_ok();
     }
 
-    /// Waits until the worker may receive, and returns how many messages.
-    pub(super) async fn admit(&self) -> usize {
-        loop {
-            let recovered = self.recovered.notified();
-            let Some((interval, since)) = lock(&self.streak).interval else { return usize::MAX };
-            if timeout(interval.saturating_sub(since.elapsed()), recovered).await.is_err() {
-                return 1;
-            }
-        }
+    pub(super) fn deferral(&self, delivery: &Delivery) -> Duration {
+        let kind = delivery.message.task().unwrap_or_default();
+        lock(&self.admission).deferral(self.epoch.elapsed(), kind)
     }
 
-    /// Begins the next interval. Receives that were in flight when the throttling began do not.
-    pub(super) fn on_delivery(&self) {
-        if let Some((interval, since)) = &mut lock(&self.streak).interval
-            && since.elapsed() >= *interval
-        {
-            (*interval, *since) = ((*interval * 2).min(self.interval_max()), Instant::now());
-        }
+    pub(super) fn has_deferred_messages(&self) -> bool {
+        // Log time runs slow while it is corrected, and a deferral takes a round trip.
+        let until = lock(&self.admission).deferred_until();
+        until.is_some_and(|it| self.epoch.elapsed() < it + Duration::from_secs(1))
     }
 
-    fn interval_max(&self) -> Duration {
-        self.options.backoff.map_or(INTERVAL_MAX, |it| it.max.min(INTERVAL_MAX))
+    pub(super) fn end(&self, ticket: Ticket, ending: Ending) {
+        let change = lock(&self.admission).end(self.epoch.elapsed(), ticket, ending);
+        self.ended.notify_waiters();
+        change.into_iter().for_each(|it| self.options.report(&it.into()));
     }
 }
 
-#[cfg(all(test, not(feature = "sim")))]
-mod tests {
-    use super::*;
-
-    /// The next intervals in milliseconds, after these messages have failed.
-    fn intervals(options: &WorkOptions, failed: impl IntoIterator<Item = u8>) -> Vec<u128> {
-        let throttle = Throttle::new(options);
-        failed.into_iter().for_each(|id| throttle.on_failure(MessageId([id; 16])));
-        let next = || {
-            let (interval, since) = lock(&throttle.streak).interval?;
-            lock(&throttle.streak).interval = Some((interval, since - interval));
-            throttle.on_delivery();
-            Some(interval.as_millis())
-        };
-        std::iter::from_fn(next).take(7).collect()
-    }
-
-    #[test]
-    fn intervals_begin_with_ten_different_messages_and_double_up_to_the_back_off() {
-        let up_to =
-            |secs| WorkOptions::default().backoff(Duration::ZERO, Duration::from_secs(secs));
-        assert_eq!(intervals(&up_to(60), 0..10), [250, 500, 1_000, 2_000, 4_000, 8_000, 10_000]);
-        assert_eq!(intervals(&up_to(1), 0..99)[..4], [250, 500, 1_000, 1_000]);
-        assert!(intervals(&up_to(0), 0..99).is_empty());
-        assert!(intervals(&up_to(60), (0..9).chain(0..9)).is_empty());
+impl From<Change> for WorkEvent {
+    fn from(change: Change) -> Self {
+        match change {
+            Change::Throttled { kind, failures, interval_max } => {
+                let task = (!kind.is_empty()).then(|| kind.to_string());
+                Self::Throttled { failures, interval_max, task }
+            }
+            Change::Recovered { .. } => Self::Recovered,
+        }
     }
 }

@@ -7,10 +7,12 @@ mod election;
 mod losses;
 mod overdue;
 mod proven_losses;
+mod tasks;
 mod unanswered;
 
 pub use ambiguity::ambiguity_findings;
 pub(crate) use election::no_leader_finding;
+pub use tasks::task_findings;
 pub(crate) use unanswered::no_answer_finding;
 pub use unanswered::query_failed_finding;
 

@@ -54,6 +54,8 @@ mod rest;
 mod routes;
 #[doc(hidden)]
 pub mod schedule_forms;
+#[doc(hidden)]
+pub mod search;
 mod service;
 #[doc(hidden)]
 pub mod setting_table;

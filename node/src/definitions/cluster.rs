@@ -9,6 +9,7 @@ use super::subscription::SubscriptionDefinition;
 use super::topic::TopicDefinition;
 use super::user::UserDefinition;
 use client::admin::User;
+use client::tasks::marks;
 use client::{
     Client, DroppedStatus, Pool, QueueError, QueueFlow, QueueInfo, Refusal, Subscription,
     SubscriptionsOf, Target, TopicInfo,
@@ -49,7 +50,7 @@ pub async fn export(client: &Client) -> Result<Export, Error> {
     Ok(Export { definitions, lacks_users })
 }
 
-/// What a cluster has.
+/// What a cluster has, without the settings, schedules and subscriptions that task workers own.
 #[derive(Default)]
 pub(super) struct ClusterState {
     /// The settings, the users, and the queues and topics that were asked for.
@@ -66,6 +67,10 @@ pub(super) struct ClusterState {
     pub(super) oldest_dropped: BTreeMap<String, u64>,
     /// Ordered by topic, target and id.
     pub(super) subscriptions: Vec<Subscription>,
+    /// The queues and topics that task workers use, among those that were asked for.
+    pub(super) used_by_workers: BTreeSet<Target>,
+    /// The names of their schedules.
+    pub(super) schedules_of_workers: BTreeSet<String>,
     /// `None` for a caller without a pass.
     pub(super) caller: Option<User>,
 }
@@ -81,9 +86,14 @@ impl ClusterState {
         state.dropped = client.dropped_status().await?;
         // Their settings tell whether a change of the default retention affects them.
         let keeping = BTreeSet::from_iter(state.dropped.queues.iter().map(|it| it.0.clone()));
+        let schedules = client.schedules().await?;
+        let with_tasks = schedules.iter().filter(|it| marks::may_own_schedule(it));
+        let with_tasks = BTreeSet::from_iter(with_tasks.map(|it| it.queue.clone()));
         state
             .read_queues(client, |name| {
-                keeping.contains(name) || is_wanted(Target::Queue(name.to_owned()))
+                keeping.contains(name)
+                    || with_tasks.contains(name)
+                    || is_wanted(Target::Queue(name.to_owned()))
             })
             .await?;
         for name in keeping.iter().filter(|it| !state.queues.contains_key(*it)) {
@@ -101,7 +111,13 @@ impl ClusterState {
         state.now_millis =
             client.admin().time().await?.cluster.map(|it| it.claim.middle().as_millis());
         let state_bytes_max = Some(bound.filter(|_| usage.is_bound_set));
-        for it in client.schedules().await? {
+        for it in schedules {
+            let queue = Target::Queue(it.queue.clone());
+            if marks::owns_schedule(&it, state.used_by_workers.contains(&queue)) {
+                state.used_by_workers.insert(queue);
+                state.schedules_of_workers.insert(it.name);
+                continue;
+            }
             let paused = it.paused.then_some(true);
             let schedule = ScheduleDefinition { line: None, settings: it.settings, paused };
             state.definitions.schedules.insert((it.queue, it.name), schedule);
@@ -135,10 +151,16 @@ impl ClusterState {
             let queue = client.queue(name);
             async move { Ok((queue.describe().await?, queue.flow().await?)) }
         };
-        for (name, (described, flow)) in
+        for (name, (mut described, flow)) in
             describe_each(&mut self.queues, is_wanted, describe).await?
         {
             self.details.insert(Target::Queue(name.clone()), (described.revision, flow));
+            if marks::is_claimed(&described.settings) {
+                let dead_letter = described.settings.retention.dead_letter.clone();
+                let names = [name.clone(), format!("{name}.dead")].into_iter().chain(dead_letter);
+                self.used_by_workers.extend(names.map(Target::Queue));
+            }
+            marks::strip(&mut described.settings);
             let window_millis = windows.get(&name).map(|window| window.as_millis() as u64);
             let queue = QueueDefinition {
                 settings: described.settings,
@@ -169,6 +191,9 @@ impl ClusterState {
             self.definitions.topics.insert(name, topic);
         }
         self.subscriptions = client.subscriptions(SubscriptionsOf::Cluster).await?;
+        for it in self.subscriptions.extract_if(.., |it| marks::owns_subscription(&it.settings)) {
+            self.used_by_workers.extend([Target::Topic(it.topic), it.settings.target]);
+        }
         self.subscriptions
             .sort_by(|a, b| (&a.topic, &a.settings.target).cmp(&(&b.topic, &b.settings.target)));
         Ok(())

@@ -55,7 +55,9 @@ pub async fn plan(
     file: &Definitions,
     options: PlanOptions,
 ) -> Result<Plan, Error> {
-    let cluster = ClusterState::read(client, Some(&file.named())).await?;
+    // Only its settings tell whether workers use a queue that would be pruned.
+    let wanted = (!options.prune).then(|| file.named());
+    let cluster = ClusterState::read(client, wanted.as_ref()).await?;
     let (changes, problems) = compare(file, &cluster, options);
     check_none(problems).map(|()| Plan { changes }).map_err(Error::Problems)
 }
@@ -506,6 +508,10 @@ impl<'a> Planner<'a> {
         let (file, cluster) = (self.file, &self.cluster.definitions);
         let mut count = cluster.schedules.len();
         for (key @ (queue, name), new) in &file.schedules {
+            // An export of release 0.1.3 has the schedules of tasks.
+            if self.cluster.schedules_of_workers.contains(name) {
+                continue;
+            }
             let is_grouped = file
                 .queues
                 .get(queue)
@@ -577,7 +583,8 @@ impl<'a> Planner<'a> {
             self.check_replay(None, it);
             self.unsubscribe(it, None);
         }
-        let (named, cluster) = (self.file.named(), self.cluster);
+        let cluster = self.cluster;
+        let named = &self.file.named() | &cluster.used_by_workers;
         for key in cluster.definitions.schedules.keys() {
             if !self.file.schedules.contains_key(key) {
                 self.add(

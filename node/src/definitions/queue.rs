@@ -4,6 +4,7 @@ use super::attributes::{self, Attributes, AwsSettings, Tables};
 use super::declared;
 use super::entries::{Entries, quoted, span};
 use super::field::{Field, Parsed};
+use client::tasks::marks;
 use client::{Invalid, Overflow, QueueInfo, QueueSettings, Refusal};
 use engine::limits::QUEUE_LABELS_BYTES_MAX;
 use engine::state_machine::StateMachine;
@@ -86,6 +87,7 @@ impl QueueDefinition {
             }
             (Overflow::Unset, policy) | (policy, _) => policy,
         };
+        marks::carry_over(current, &mut settings);
         settings
     }
 

@@ -20,8 +20,10 @@ const SLACK: Duration = Duration::from_millis(100);
 type Done = Result<(), String>;
 
 /// Runs `story` with a client, once the cluster has reached its newest level.
-fn run_on<R>(simulation: Simulation, story: impl FnOnce(Cluster, Client) -> R + Send + 'static)
-where
+pub(crate) fn run_on<R>(
+    simulation: Simulation,
+    story: impl FnOnce(Cluster, Client) -> R + Send + 'static,
+) where
     R: Future<Output = ()> + Send + 'static,
 {
     let outcome = simulation.run(async move |cluster| {
@@ -35,7 +37,9 @@ where
     assert!(outcome.verdict.is_ok(), "{}", outcome.verdict);
 }
 
-fn run<R: Future<Output = ()> + Send + 'static>(story: impl FnOnce(Client) -> R + Send + 'static) {
+pub(crate) fn run<R: Future<Output = ()> + Send + 'static>(
+    story: impl FnOnce(Client) -> R + Send + 'static,
+) {
     run_on(Simulation::calm(1), |_, client| story(client));
 }
 
@@ -97,13 +101,53 @@ fn a_worker_holds_no_more_than_it_works_on_and_keeps_that_beyond_its_lease() {
 }
 
 #[test]
+fn a_handler_is_cancelled_within_a_second_when_its_message_is_deleted() {
+    run(async |client| {
+        let queue = queue_with(&client, "q", &["job"]).await;
+        let (options, mut events) = observed(WorkOptions::default());
+        let (job, mut dropped) = start_endless(&queue, options).recv().await.unwrap();
+        let start = Instant::now();
+        queue.remove(&[job.message.id]).await.unwrap();
+        dropped.recv().await;
+        assert!(start.elapsed() < SECOND + SLACK, "{:?}", start.elapsed());
+        assert!(matches!(events.recv().await, Some(WorkEvent::Deleted { attempt: 1, .. })));
+    });
+}
+
+#[test]
+fn failing_jobs_delay_no_others_and_keep_their_deliveries() {
+    for (kinds, deliveries) in [([Some("broken"), Some("sound")], 1), ([None, None], 2)] {
+        run(async move |client| {
+            let queue = client.queue("q");
+            let job = |kind: Option<&str>, body: &str| {
+                let message = NewMessage::default().body(body);
+                (
+                    kind.into_iter().fold(message, |it, kind| it.header("task", kind)),
+                    SendOptions::default(),
+                )
+            };
+            let jobs = [vec![job(kinds[0], "bad"); 100], vec![job(kinds[1], "good"); 5]].concat();
+            queue.send_many(jobs).await.unwrap();
+            queue.update(|it| it.retention.max_deliveries = Some(deliveries)).await.unwrap();
+            let (options, mut events) = observed(WorkOptions::default());
+            let handler =
+                async |job: Delivery| if job.message.body == b"good" { Ok(()) } else { Err("no") };
+            queue.work_until(options, sleep(5 * SECOND), handler).await.unwrap();
+            let events = std::iter::from_fn(|| events.try_recv().ok());
+            assert_eq!(events.filter(|it| matches!(it, WorkEvent::Acknowledged { .. })).count(), 5);
+            assert!(waiting_and_leased(&queue).await.0 >= 70, "{kinds:?}");
+        });
+    }
+}
+
+#[test]
 fn a_handler_is_cancelled_when_its_extension_is_refused() {
     run(async |client| {
         let queue = queue_with(&client, "q", &["job"]).await;
         let (options, mut events) = observed(WorkOptions::default().lease(8 * SECOND));
         let (job, mut dropped) = start_endless(&queue, options).recv().await.unwrap();
         let start = Instant::now();
-        queue.remove(&[job.message.id]).await.unwrap();
+        queue.nack(&[job.handle], 60 * SECOND).await.unwrap();
         dropped.recv().await;
         assert!(start.elapsed() < 3 * SECOND + SLACK, "{:?}", start.elapsed());
         assert!(matches!(events.recv().await, Some(WorkEvent::LeaseLost { attempt: 1, .. })));

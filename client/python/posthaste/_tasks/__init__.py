@@ -1,5 +1,5 @@
 """Functions as tasks; see docs/guide/tasks.md.
 
-`app` declares and sends them. In a worker, `supervisor` holds the leases and gives each call to a `process` of its pool,
-in which `child` runs it through `execution`.
+`app` declares and sends them. A worker's rules are in Rust (`client::tasks`), which `supervisor` starts. In each process
+of its pool, `child` runs the calls through `execution`, and async ones side by side in `sharing`.
 """

@@ -3,27 +3,41 @@
 import copy
 import functools
 import inspect
+import json
 import os
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from datetime import date, time
+from decimal import Decimal
 from pathlib import Path
-from typing import Any, Generic, ParamSpec, Self, TypedDict, TypeVar, Unpack, overload
+from typing import Any, Generic, ParamSpec, Self, TypedDict, TypeVar, Unpack, cast, overload
+from uuid import UUID
 
 from .. import _native
 from .._asyncio import AsyncClient
+from .._batches import TransactionBuilder
 from .._blocking import Client
 from .._connector import Connector
 from .._errors import FailedPreconditionError, InvalidArgumentError, TooLargeError
 from .._failures import DELAY_SECONDS_MAX, time_limit_seconds
 from .._native import Receipt
 from .._options import check_options, new_message
+from .._signatures import signature_of
 from .._types import Duration, SendOptions
 from . import codec
-from .call import NAME_HEADER, Hook, TaskCall, running_call, within
+from .arguments import Parameters, flatten
+from .call import NAME_HEADER, Hook, LossHook, Output, TaskCall, running_call, within
 
 P = ParamSpec("P")
 R = TypeVar("R")
 H = TypeVar("H", bound=Hook)
+T = TypeVar("T", bound=TransactionBuilder)
+
+LOW_PRIORITY_SUFFIX = ".low"
+"""Of the queue for the calls that rank below the default, which is the lowest priority of a message."""
+REFUSED_FOLLOW_UP = "_posthaste_refused_follow_up"
+"""Marks an exception that a retry of its task would raise again, after repeating that task's work."""
 
 _RETRIES_MAX = 1_000_000
 # The most messages of a transaction.
@@ -37,9 +51,14 @@ class TaskOptions(TypedDict, total=False):
     backoff: tuple[Duration, Duration] | None
     """The first and the longest delay after a failure."""
     time_limit: Duration | None
+    soft_time_limit: Duration | None
     priority: int
     cron: str | None
     tz: str
+    topic: str | None
+    """The task gets each message of this topic as its argument."""
+    match: str | None
+    where: Sequence[str]
 
 
 class App:
@@ -49,16 +68,22 @@ class App:
         self,
         nodes: str | Sequence[str] | None = None,
         *,
+        name: str | None = None,
         credentials: str | os.PathLike[str] | None = None,
         timeout: Duration = 10,
         connect_timeout: Duration = 5,
     ) -> None:
         self._connector = Connector(nodes, credentials, timeout, connect_timeout, is_for_app=True)
+        self._name = name
         self._tasks: dict[str, Task[..., Any]] = {}
         # An ordered set.
         self._queues: dict[str, None] = {}
         self._send_hooks: list[Hook] = []
         self._run_hooks: list[Hook] = []
+        self._loss_hooks: list[LossHook] = []
+        self._has_low_priorities = False
+        # How `run_tasks` runs a coroutine, if not in an event loop of its own.
+        self._run_in_test: Callable[[Coroutine[Any, Any, None]], object] | None = None
 
     @overload
     def task(self, function: Callable[P, R], /, **options: Unpack[TaskOptions]) -> "Task[P, R]": ...
@@ -85,6 +110,48 @@ class App:
         self._run_hooks.append(hook)
         return hook
 
+    def send_many(self, calls: Iterable[str]) -> list[Receipt]:
+        """Sends up to 4,096 calls from `Task.prepare` atomically, and returns once a quorum has them on disk."""
+        transaction = _transaction_of(calls, Client(self._connector).transaction)
+        return transaction.commit() if transaction else []
+
+    async def send_many_async(self, calls: Iterable[str]) -> list[Receipt]:
+        """Like `send_many`, without blocking the event loop."""
+        transaction = _transaction_of(calls, AsyncClient(self._connector).transaction)
+        return await transaction.commit() if transaction else []
+
+    def publish_follow_up(self, topic: str, body: object, **options: Unpack[SendOptions]) -> None:
+        """Publishes a message if the current task succeeds, in one transaction with its acknowledgement."""
+        follow_ups = self._follow_ups_of_current("publish_follow_up", topic)
+        call = TaskCall(running_call.get().name, topic, (body,), {}, dict(options.get("headers") or {}), topic=topic)
+        with within(self._send_hooks, call), _refusing_follow_up():
+            if not isinstance(body, str | bytes | bytearray | memoryview):
+                body = json.dumps(flatten(body), default=_as_text, separators=(",", ":"), allow_nan=False)
+            _add(follow_ups, (topic, True, new_message("publish_follow_up", body, options | {"headers": call.headers})))
+
+    def _follow_ups_of_current(self, method: str, target: str) -> list[Output]:
+        current = running_call.get(None)
+        if not current or current._follow_ups is None:
+            other = "send" if method == "follow_up" else "publish"
+            raise FailedPreconditionError(f"{method}() works only while a worker runs a task; elsewhere, use {other}()")
+        if current.name not in self._tasks:
+            with _refusing_follow_up():
+                raise FailedPreconditionError(f"`{target}` is of another app than `{current.name}`; use send()")
+        return current._follow_ups
+
+    def _sources(self, queues: Collection[str]) -> dict[str, str]:
+        """These queues and those that belong to them, each with the one to which it belongs."""
+        sources = {it: it for it in queues}
+        for task in self._tasks.values():
+            if task._topic and task.queue in sources:
+                sources[task._subscriber_queue] = task.queue
+        if self._has_low_priorities:
+            for queue in queues:
+                queue = queue.removesuffix(LOW_PRIORITY_SUFFIX)
+                sources.pop(queue + LOW_PRIORITY_SUFFIX, None)
+                sources[queue + LOW_PRIORITY_SUFFIX] = queue
+        return sources
+
 
 class Task(Generic[P, R]):
     """A function that can also be sent to a worker; see `App.task`."""
@@ -92,13 +159,17 @@ class Task(Generic[P, R]):
     def __init__(self, app: App, function: Callable[P, R], options: TaskOptions) -> None:
         self._app, self._function = app, function
         # A decorator may supply some of the arguments itself.
-        self._signature = inspect.signature(function, follow_wrapped=False)
+        self._signature = signature_of(function)
+        self._parameters: Parameters | None = Parameters(function)
         functools.update_wrapper(self, function, updated=())
         self.name = options.get("name") or _default_name(function)
         self.queue = options.get("queue", "default")
         self._retries = options.get("retries", 3)
         self._backoff = [_native.seconds(it) for it in options.get("backoff") or ()]
         self._time_limit = time_limit_seconds(options.get("time_limit", "10m"))
+        self._soft_time_limit = time_limit_seconds(options.get("soft_time_limit"))
+        self._topic, self._match, self._where = options.get("topic"), options.get("match"), options.get("where", ())
+        self._subscriber_queue = f"{self.queue}.{self.name}"
         self._cron, self._tz = options.get("cron"), str(options.get("tz", "UTC"))
         self._options: SendOptions = {"priority": options.get("priority", 0)}
         self._validate()
@@ -134,21 +205,18 @@ class Task(Generic[P, R]):
             call.id = receipt.id
             return receipt
 
+    def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> str:
+        """A call as text, for `App.send_many`. It may be stored, and sent by another process."""
+        with within(self._app._send_hooks, call := self._new_call(args, kwargs)):
+            return codec.encode(flatten([call.queue, *self._encode(call)]))
+
     def follow_up(self, /, *args: P.args, **kwargs: P.kwargs) -> None:
         """Sends a call if the current task succeeds, in one transaction with its acknowledgement."""
-        with within(self._app._send_hooks, call := self._new_call(args, kwargs)):
-            body, options = self._encode(call)
-            new_message("follow_up", b"", options)
-            encoded, current = codec.encode([str(call.queue), body, options]), running_call.get(None)
-            if not current or current._follow_ups is None:
-                raise FailedPreconditionError(
-                    "follow_up() works only while a worker runs a task; elsewhere, use send()"
-                )
-            if current.name not in self._app._tasks:
-                raise FailedPreconditionError(f"`{self.name}` is of another app than `{current.name}`; use send()")
-            if len(current._follow_ups) >= _FOLLOW_UPS_MAX:
-                raise TooLargeError(f"a task has at most {_FOLLOW_UPS_MAX} follow-ups; divide them among several tasks")
-            current._follow_ups.append(encoded)
+        follow_ups = self._app._follow_ups_of_current("follow_up", self.name)
+        with _refusing_follow_up():
+            call = self._new_call(args, kwargs)
+        with within(self._app._send_hooks, call), _refusing_follow_up():
+            _add(follow_ups, (call.queue, False, new_message("follow_up", *self._encode(call))))
 
     def _validate(self) -> None:
         if inspect.isgeneratorfunction(self._function) or inspect.isasyncgenfunction(self._function):
@@ -157,7 +225,15 @@ class Task(Generic[P, R]):
             raise InvalidArgumentError(f"invalid retries {self._retries!r}; it must be 0 to {_RETRIES_MAX}")
         if self._backoff and not self._backoff[0] <= self._backoff[1] <= DELAY_SECONDS_MAX:
             raise InvalidArgumentError(f"invalid backoff of {self._backoff} seconds; it must rise, to at most 12h")
+        if self._soft_time_limit and self._time_limit and self._soft_time_limit >= self._time_limit:
+            raise InvalidArgumentError(f"soft_time_limit must be below the time_limit of {self._time_limit:g}s")
+        if (self._match or self._where) and not self._topic:
+            raise InvalidArgumentError("match and where select the messages of a topic; add topic=")
+        if self._topic and self._cron:
+            raise InvalidArgumentError("give topic= or cron=, not both")
         new_message("task", b"", self._options)
+        if self._topic:
+            self._check_arguments((None,), {}, "its topic, whose message is its only argument")
         if self._cron:
             self._check_arguments((), {}, "its schedule, which has no arguments")
 
@@ -172,8 +248,51 @@ class Task(Generic[P, R]):
         return TaskCall(self.name, self.queue, args, kwargs, dict(self._options.get("headers") or {}))
 
     def _encode(self, call: TaskCall) -> tuple[str, SendOptions]:
-        body = codec.encode({"args": list(call.args), "kwargs": call.kwargs})
+        args, kwargs = (
+            self._parameters.flatten(call.args, call.kwargs) if self._parameters else (call.args, call.kwargs)
+        )
+        body = codec.encode({"args": list(args), "kwargs": kwargs})
         return body, self._options | {"headers": call.headers | {NAME_HEADER: self.name}}
+
+
+def _transaction_of(calls: Iterable[str], begin: Callable[[], T]) -> T | None:
+    if isinstance(calls, str):
+        raise TypeError("send_many() takes a list of calls, not one")
+    decoded = []
+    for call in calls:
+        match codec.decode(call) if isinstance(call, str) and call.startswith("[") else None:
+            case [str(queue), str(body), dict(options)]:
+                decoded.append((queue, False, new_message("send_many", body, cast(SendOptions, options))))
+            case _:
+                raise TypeError(f"send_many() takes the results of task.prepare(...), not {call!r:.50}")
+    transaction = begin()
+    transaction._outputs = decoded
+    return transaction if decoded else None
+
+
+@contextmanager
+def _refusing_follow_up() -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:
+        setattr(error, REFUSED_FOLLOW_UP, True)
+        raise
+
+
+def _add(follow_ups: list[Output], output: Output) -> None:
+    if len(follow_ups) >= _FOLLOW_UPS_MAX:
+        raise TooLargeError(f"a task has at most {_FOLLOW_UPS_MAX} follow-ups; divide them among several tasks")
+    # This raises if the name cannot be sent.
+    output[0].encode()
+    follow_ups.append(output)
+
+
+def _as_text(value: object) -> str:
+    if isinstance(value, date | time):
+        return value.isoformat()
+    if isinstance(value, Decimal | UUID):
+        return str(value)
+    raise TypeError(f"a message cannot have a value of type {type(value).__name__}; convert it to JSON's types")
 
 
 def _is_redefinition(new: Callable[..., object], old: Callable[..., object]) -> bool:

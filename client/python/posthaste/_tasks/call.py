@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any, TypeAlias
 
 from .._errors import FailedPreconditionError
+from .._native import NewMessage
 
 NAME_HEADER = "task"
 
@@ -24,10 +25,18 @@ class TaskCall:
     """The id of its message. In a send hook it is set once the send has succeeded, and never for a follow-up."""
     attempt: int = 0
     """The number of the delivery, from 1. It is 0 in a send hook."""
-    # Encoded for the way to the supervisor. `None` unless the task is running.
-    _follow_ups: list[str] | None = field(default=None, init=False, repr=False)
+    topic: str | None = None
+    """The topic to which its message was published, if any."""
+    subject: str | None = None
+    """The subject of that message."""
+    # `None` unless the task is running.
+    _follow_ups: "list[Output] | None" = field(default=None, init=False, repr=False)
 
 
+Output: TypeAlias = tuple[str, bool, NewMessage]
+"""A destination, whether that is a topic, and a message."""
+LossHook: TypeAlias = Callable[[TaskCall, Exception, float], None]
+"""Gets an attempt that ended with its process, in the next process, with the cause and the seconds that it took."""
 Hook: TypeAlias = Callable[[TaskCall], AbstractContextManager[object]]
 
 running_call: ContextVar[TaskCall] = ContextVar("posthaste_call")

@@ -1,37 +1,43 @@
-"""The program of a pool process. Its arguments are the app, its socket's descriptor and the supervisor's id."""
+"""The program of a pool process. Its arguments are the app, the supervisor's id, and the descriptors of a `Channel`."""
 
 import asyncio
 import contextlib
+import contextvars
 import functools
 import logging
-import marshal
 import os
 import signal
-import socket
 import sys
+from collections.abc import Coroutine
+from typing import Any
 
 from .. import _native
-from .._failures import Reject, Retry, decisive, reason_of
+from .._failures import decisive
+from .._native import Request
 from .app import App
-from .call import NAME_HEADER
-from .execution import Request, UnknownTaskError, execute
+from .channel import LAST_STARTED, RUNNING, Channel
+from .execution import decode_call, execute
 from .loader import load_app
-from .protocol import LENGTH_BYTES, Outcome, frame
+from .sharing import SharedLoop
 
 log = logging.getLogger("posthaste")
 
 
-def main(path: str, descriptor: str, supervisor: str) -> None:
+def main(path: str, supervisor: str, socket: str, notes: str) -> None:
     _native.exit_with_parent(int(supervisor))
     _ignore_stop_signals()
-    os.set_inheritable(int(descriptor), False)
-    with socket.socket(fileno=int(descriptor)) as channel:
-        app = load_app(path)
-        try:
-            _serve(app, channel)
-        except (ConnectionError, EOFError):
-            # The supervisor has died, and an exit would end the watchdog before it kills what tasks have left behind.
-            os.killpg(0, signal.SIGKILL)
+    channel = Channel(int(socket), int(notes))
+    app = load_app(path)
+    channel.note_stacks()
+    with contextlib.closing(asyncio.Runner()) as runner:
+        channel.say_alive()
+        while request := channel.take_frame():
+            if request.loss:
+                _report_loss(app, request, *request.loss)
+            elif request.is_async:
+                SharedLoop(app, channel, runner.get_loop()).run(request)
+            elif not request.is_cancellation:
+                _run(app, request, channel, runner)
 
 
 def _ignore_stop_signals() -> None:
@@ -54,34 +60,29 @@ def _ignore_stop_signals() -> None:
     os.register_at_fork(before=block, after_in_parent=unblock, after_in_child=restore)
 
 
-def _serve(app: App, channel: socket.socket) -> None:
-    with channel.makefile("rb") as requests, contextlib.closing(asyncio.Runner()) as runner:
-        channel.sendall(frame(Outcome()))
-        while fields := marshal.loads(requests.read(int.from_bytes(requests.read(LENGTH_BYTES)))):
-            channel.sendall(frame(_run(app, Request(*fields), runner)))
+def _run(app: App, request: Request, channel: Channel, runner: asyncio.Runner) -> None:
+    def run(coroutine: Coroutine[Any, Any, None]) -> None:
+        runner.run(coroutine, context=contextvars.copy_context())
 
-
-def _run(app: App, request: Request, runner: asyncio.Runner) -> Outcome:
-    process = os.getpid()
+    channel.notes[RUNNING] = channel.notes[LAST_STARTED] = request.number
     try:
-        outcome = Outcome(follow_ups=execute(app, request, runner))
-    except UnknownTaskError as error:
-        outcome = Outcome("unknown", str(error))
-    except BaseException as error:
-        if os.getpid() != process:
-            raise
-        cause = decisive(error)
-        if isinstance(cause, Retry):
-            return Outcome("failed", reason_of(cause), cause.seconds)
-        log.exception("call %s of %s raised an exception", request.id, request.headers.get(NAME_HEADER))
+        follow_ups = execute(*decode_call(app, request.task, request), run, is_limited=True)
+    except BaseException as error:  # noqa: BLE001 - reported
         # An exit interrupts the event loop, whose tasks must not go on during the next call.
-        if not isinstance(cause, Exception):
-            return Outcome("crashed", reason_of(cause))
-        outcome = Outcome("rejected" if isinstance(cause, Reject) else "failed", reason_of(cause))
-    # The copy of a task that has forked must not answer too.
-    if os.getpid() != process:
-        os._exit(0)
-    return outcome
+        channel.finish(request, error, spoils_process=not isinstance(decisive(error), Exception))
+    else:
+        channel.finish(request, follow_ups)
+    channel.notes[RUNNING] = 0
+
+
+def _report_loss(app: App, request: Request, reason: str, seconds: float) -> None:
+    error = (TimeoutError if "exceeded its time limit" in reason else ChildProcessError)(reason)
+    try:
+        _, call = decode_call(app, request.task, request)
+        for hook in app._loss_hooks:
+            hook(call, error, seconds)
+    except Exception:
+        log.exception("cannot report the end of call %s of %s", request.id, request.task)
 
 
 if __name__ == "__main__":

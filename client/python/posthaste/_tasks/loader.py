@@ -3,11 +3,9 @@
 import importlib
 import logging
 import os
-from collections.abc import Iterator
-from contextlib import contextmanager
 
 from .app import App
-from .call import TaskCall
+from .django_connections import FreshConnections
 
 
 class AppNotFoundError(Exception):
@@ -32,18 +30,13 @@ def load_app(path: str) -> App:
     if not app._tasks:
         raise AppNotFoundError(f"`{path}` has no tasks; import the modules that define them in `{module}`")
     if uses_django:
-        app._run_hooks.insert(0, _fresh_database_connections)
+        app._run_hooks.insert(0, FreshConnections())
     # This has no effect if the application has configured logging.
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s [%(process)d] %(message)s")
     return app
 
 
-@contextmanager
-def _fresh_database_connections(_: TaskCall) -> Iterator[None]:
-    database = importlib.import_module("django.db")
-    database.reset_queries()
-    database.close_old_connections()
-    try:
-        yield
-    finally:
-        database.close_old_connections()
+def default_name(path: str) -> str:
+    """The top-level package of the app, or of the Django project."""
+    is_django = path.partition(":")[0] == "posthaste.django"
+    return (os.environ["DJANGO_SETTINGS_MODULE"] if is_django else path).partition(":")[0].partition(".")[0]

@@ -1,193 +1,96 @@
-"""Receives calls from several queues, and gives each to an idle process of the pool."""
+"""Describes an app to the worker in Rust, passes signals on to it, and writes its log."""
 
-import asyncio
-import functools
+import argparse
+import inspect
 import logging
+import os
+import signal
+import sys
 import time
-from dataclasses import dataclass, field
+from typing import Any
 
-from .. import _native
-from .._asyncio import AsyncClient
-from .._errors import Error
-from .._waiting import result_of
-from .._worker.coroutines import wait_for_cluster
-from . import settlement
-from .app import App
-from .call import NAME_HEADER
-from .execution import Request, UnknownTaskError
-from .process import PoolProcess
-from .protocol import Outcome
-from .provisioning import provision
+from .._errors import UnavailableError
+from .._native import Pool
+from .._waiting import block_on, wait_briefly
+from .._worker.handlers import RECONNECT_SECONDS
+from .app import LOW_PRIORITY_SUFFIX, App, Task
+from .loader import default_name
 
 log = logging.getLogger("posthaste")
 
-_PREFETCH_SECONDS = 0.05
-_PREFETCH_MAX = 256
-_WAIT_SECONDS_MAX = 1
-_RESTART_PAUSE_SECONDS = 1
-# The Rust worker requeues what is left this long after the grace period, when the processes have been killed.
-_SETTLE_SECONDS_MAX = 2
-
-
-@dataclass(eq=False)
-class _Source:
-    """One queue."""
-
-    worker: _native.Worker
-    running: dict[int, PoolProcess] = field(default_factory=dict)
-    served_at: float = 0
-    task_seconds: float = 2 * _PREFETCH_SECONDS
-    """A moving average, in which a long task counts as this initial value."""
-
-    def record(self, seconds: float) -> None:
-        self.task_seconds += (min(seconds, _Source.task_seconds) - self.task_seconds) / 4
-
-
-@dataclass(slots=True)
-class _Delivery:
-    source: _Source
-    number: int
-    job: _native.Job
-    message: _native.Message
-    received_at: float
-
 
 class Supervisor:
-    def __init__(self, app: App, path: str, processes: int, lease: float, grace: float) -> None:
-        self._app, self._path, self._process_count, self._lease, self._grace = app, path, processes, lease, grace
-        self._client = AsyncClient(app._connector)
-        self._sources: list[_Source] = []
-        self._waiting: asyncio.Queue[_Delivery] = asyncio.Queue()
-        self._group = asyncio.TaskGroup()
-        self._idle_count = 0
-        self._has_started = False
-        self._fatal: Exception | None = None
-        self.stopping = asyncio.Event()
+    def __init__(self, app: App, flags: argparse.Namespace) -> None:
+        self._app, self._flags = app, flags
+        self._pool: Pool | None = None
+        self._signals: list[int] = []
 
-    async def run(self, queues: list[str]) -> None:
-        async with self._client:
-            for name in queues:
-                await wait_for_cluster(functools.partial(provision, self._app, self._client.queue(name)), self.stopping)
-                if self.stopping.is_set():
-                    return
-            for name in queues:
-                worker = _native.Worker(
-                    await self._client.queue(name)._queue(),
-                    capacity=0,
-                    concurrency=self._process_count + _PREFETCH_MAX,
-                    lease=self._lease,
-                    grace=self._grace + _SETTLE_SECONDS_MAX,
-                )
-                self._sources.append(_Source(worker))
-            log.info("serving %s with %d process(es)", ", ".join(queues), self._process_count)
-            async with self._group as group:
-                helpers = [group.create_task(self._keep_process()) for _ in range(self._process_count)]
-                helpers.append(group.create_task(self._requeue_stalled()))
-                await asyncio.wait([group.create_task(self._receive(it)) for it in self._sources])
-                for helper in helpers:
-                    helper.cancel()
-        if self._fatal:
-            raise self._fatal
-
-    def stop(self, error: Exception | None = None) -> None:
-        """Begins a graceful shutdown, after which `run` raises `error`."""
-        self._fatal = self._fatal or error
-        self.stopping.set()
-        for source in self._sources:
-            source.worker.stop()
-        while not self._waiting.empty():
-            self._waiting.get_nowait().job.release()
-        asyncio.get_running_loop().call_later(self._grace, self.kill_running)
-
-    def kill_running(self) -> None:
-        for source in self._sources:
-            for process in source.running.values():
-                process.kill()
-
-    async def _receive(self, source: _Source) -> None:
-        while True:
-            await result_of(source.worker.ready())
-            events = source.worker.take_events()
-            for number in source.running.keys() & events["cancelled"]:
-                source.running[number].kill()
-            for number, (job, message) in events["started"].items():
-                if self.stopping.is_set():
-                    job.release()
-                else:
-                    self._waiting.put_nowait(_Delivery(source, number, job, message, time.monotonic()))
-            for warning in events["warnings"]:
-                log.warning("%s", warning)
-            if events["ended"]:
-                break
-        try:
-            await result_of(source.worker.call)
-        except Error as error:
-            self.stop(error)
-
-    async def _keep_process(self) -> None:
-        while not self.stopping.is_set():
+    def run(self) -> None:
+        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+            if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:
+                signal.signal(number, self._on_signal)
+        while not (pool := self._pool):
+            if self._signals:
+                return
             try:
-                async with PoolProcess.start(self._path) as process:
-                    self._has_started = True
-                    while process.is_usable:
-                        await self._run(process, await self._next_delivery())
-            except OSError as error:
-                if not self._has_started and not self.stopping.is_set():
-                    return self.stop(error)
-                log.warning("cannot start a process: %s", error)
-                await asyncio.sleep(_RESTART_PAUSE_SECONDS)
+                self._pool = Pool(self._app._connector.connect(), self._describe())
+            except UnavailableError as error:
+                log.warning("waiting for the cluster: %s", error)
+                time.sleep(RECONNECT_SECONDS)
+        is_stopping = has_ended = False
+        while not has_ended:
+            has_ended = wait_briefly(pool.call)
+            if self._signals and not is_stopping:
+                is_stopping = True
+                pool.stop(at_once=False)
+                log.info("stopping: waiting for running tasks; a second signal kills them")
+            for level, line in pool.take_log():
+                log.log(level, "%s", line)
+        pool.call.result()
 
-    async def _next_delivery(self) -> _Delivery:
-        if not self._waiting.empty():
-            return self._waiting.get_nowait()
-        self._idle_count += 1
-        self._set_capacities()
-        try:
-            return await self._waiting.get()
-        finally:
-            self._idle_count -= 1
+    def status(self) -> tuple[str | None, str]:
+        """Why the worker cannot run calls now, and its metrics."""
+        return block_on(self._pool.status()) if self._pool else ("waiting for the cluster", "")
 
-    async def _run(self, process: PoolProcess, delivery: _Delivery) -> None:
-        source, job, message = delivery.source, delivery.job, delivery.message
-        if message.cancelled:
-            return job.release()
-        request = Request.of(message)
-        name = request.headers.get(NAME_HEADER)
-        task = self._app._tasks.get(name or "")
-        if name and not task:
-            # A restarted process may have newer code, but the task's limits would be unknown here.
-            return settlement.fail(job, message, None, Outcome("unknown", str(UnknownTaskError.named(name))))
-        source.running[delivery.number] = process
-        source.served_at = started_at = time.monotonic()
-        self._set_capacities()
-        outcome = await process.run(request, task._time_limit if task else None)
-        del source.running[delivery.number]
-        source.record(time.monotonic() - started_at)
-        is_excused = outcome.kind == "crashed" and (self.stopping.is_set() or message.cancelled)
-        if is_excused or outcome.kind == "not_started":
-            job.release()
-        elif outcome.kind != "succeeded":
-            settlement.fail(job, message, task, outcome)
-        elif outcome.follow_ups:
-            self._group.create_task(settlement.commit(self._client, job, message, task, outcome))
-        else:
-            job.succeed()
+    def _on_signal(self, number: int, _: object) -> None:
+        # A terminal that closes may send SIGHUP twice.
+        if self._pool:
+            self._pool.stop(at_once=bool(self._signals) and number != signal.SIGHUP)
+        self._signals.append(number)
 
-    def _set_capacities(self) -> None:
-        # The queues race for an idle process, so the one that has waited longest receives first.
-        for source in sorted(self._sources, key=lambda it: it.served_at):
-            prefetch = self._process_count * int(_PREFETCH_SECONDS / source.task_seconds)
-            source.worker.set_capacity(len(source.running) + self._idle_count + min(prefetch, _PREFETCH_MAX))
+    def _describe(self) -> dict[str, Any]:
+        app, flags = self._app, self._flags
+        sources = app._sources(flags.queues or app._queues)
+        places = {queue: at for at, queue in enumerate(sources)}
+        return {
+            "command": [sys.executable, "-u", "-m", f"{__package__}.child", flags.app, str(os.getpid())],
+            "name": app._name or default_name(flags.app),
+            "is_named": bool(app._name),
+            "tasks": [self._describe_task(it) for it in app._tasks.values()],
+            "queues": list(app._sources(app._queues)),
+            "sources": [
+                (queue, f"{owner}.dead", places.get(owner) if queue == owner + LOW_PRIORITY_SUFFIX else None)
+                for queue, owner in sources.items()
+            ],
+            "reports_losses": bool(app._loss_hooks),
+            "processes": flags.processes,
+            "concurrency": flags.concurrency,
+            "lease": flags.lease,
+            "grace": flags.grace,
+            "calls_per_process": flags.max_calls_per_process,
+            "memory_per_process": flags.max_memory_per_process,
+            "sets_up": not flags.no_setup,
+        }
 
-    async def _requeue_stalled(self) -> None:
-        """Leaves the calls that wait behind a long task to other workers."""
-        while True:
-            await asyncio.sleep(_WAIT_SECONDS_MAX / 4)
-            for _ in range(self._waiting.qsize()):
-                delivery = self._waiting.get_nowait()
-                if time.monotonic() - delivery.received_at < _WAIT_SECONDS_MAX * 3 / 4:
-                    self._waiting.put_nowait(delivery)
-                else:
-                    delivery.source.task_seconds = _Source.task_seconds
-                    self._set_capacities()
-                    delivery.job.release()
+    def _describe_task(self, task: Task[..., Any]) -> dict[str, Any]:
+        schedule = task.queue, task._cron, task._tz, task._options["priority"]
+        subscription = task._subscriber_queue, task._topic, task._match, list(task._where)
+        return {
+            "name": task.name,
+            "retries": task._retries,
+            "backoff": tuple(task._backoff) or None,
+            "time_limit": task._time_limit,
+            "is_async": self._flags.concurrency > 1 and inspect.iscoroutinefunction(task._function),
+            "schedule": schedule if task._cron else None,
+            "subscription": subscription if task._topic else None,
+        }

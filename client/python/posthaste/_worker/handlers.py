@@ -8,6 +8,7 @@ from collections.abc import Callable
 from .._failures import Reject, Retry, decisive, reason_of
 from .._job_scope import HandlerError
 from .._native import Job, Message
+from .._signatures import signature_of
 
 log = logging.getLogger("posthaste")
 
@@ -20,7 +21,7 @@ def check_handler(handler: Callable[[Message], object], is_async: bool) -> None:
     try:
         # Some built-in functions have no signature.
         with contextlib.suppress(ValueError):
-            inspect.signature(handler, follow_wrapped=False).bind(None)
+            signature_of(handler).bind(None)
     except TypeError as error:
         raise HandlerError(f"the handler must take a message as its only argument: {error}") from None
 

@@ -13,7 +13,6 @@ use engine::limits::{LEASE_MILLIS_DEFAULT, LEASE_MILLIS_MAX, MESSAGES_PER_RECEIV
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::marker::PhantomData;
 use std::time::Duration;
 
 const LONG_POLL_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -81,8 +80,8 @@ fn delivery(
     if let Some(origin) = origin {
         value["subscription"] = origin.subscription.into();
     }
+    value["handle"] = delivery.handle.to_string().into();
     if !is_take {
-        value["handle"] = delivery.handle.to_string().into();
         value["leased_until_millis"] = call.caller.utc_millis(delivery.leased_until).into();
     }
     value
@@ -111,7 +110,7 @@ pub(super) fn parse_delivery_handles(
     parameters: &Parameters<'_>,
     body: &[u8],
 ) -> Result<Vec<Handle>, Rejection> {
-    let Handles { handles } = json::read(body, PhantomData)?;
+    let Handles { handles } = json::read(body)?;
     let listed = handles.map_or(Ok(Vec::new()), BoundedList::into_items);
     let count =
         parameters.all("handle").count() + listed.as_ref().map_or_else(|count| *count, Vec::len);

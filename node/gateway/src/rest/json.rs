@@ -8,21 +8,42 @@ use serde::de::{
 use std::fmt;
 use std::marker::PhantomData;
 
-/// Reads a whole body. An empty one counts as `{}`.
-pub(super) fn read<'a, S: DeserializeSeed<'a>>(
+/// Reads a whole body. An empty one counts as `{}`. An error names its field.
+pub(super) fn read<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Rejection> {
+    parse(body, PhantomData).map_err(|error| {
+        // Keeping track of the path would slow every request down.
+        let tracked = serde_path_to_error::deserialize::<_, T>(&mut parser_of(body)).err();
+        let path = tracked.filter(|_| error.is_data()).map(|it| it.path().to_string());
+        match path.filter(|it| it != ".") {
+            Some(path) if path.contains("].headers") => {
+                bad_request(format!(r#"{path}: {error}; write headers like [["name", "value"]]"#))
+            }
+            Some(path) => refusal(format_args!("{path}: {error}")),
+            None => refusal(error),
+        }
+    })
+}
+
+/// Like [`read`], for a seed whose own errors name their fields.
+pub(super) fn read_with<'a, S: DeserializeSeed<'a>>(
     body: &'a [u8],
     seed: S,
 ) -> Result<S::Value, Rejection> {
+    parse(body, seed).map_err(refusal)
+}
+
+fn parse<'a, S: DeserializeSeed<'a>>(body: &'a [u8], seed: S) -> serde_json::Result<S::Value> {
+    let mut parser = parser_of(body);
+    seed.deserialize(&mut parser).and_then(|value| parser.end().map(|()| value))
+}
+
+fn parser_of(body: &[u8]) -> serde_json::Deserializer<serde_json::de::SliceRead<'_>> {
     let body = client::filter::without_byte_order_mark(body);
-    let mut parser = serde_json::Deserializer::from_slice(if body.trim_ascii().is_empty() {
-        b"{}"
-    } else {
-        body
-    });
-    let value = seed.deserialize(&mut parser).and_then(|value| parser.end().map(|()| value));
-    value.map_err(|error| {
-        bad_request(format!("{error}; the body must be the JSON that /openapi.json describes"))
-    })
+    serde_json::Deserializer::from_slice(if body.trim_ascii().is_empty() { b"{}" } else { body })
+}
+
+fn refusal(error: impl fmt::Display) -> Rejection {
+    bad_request(format!("{error}; the body must be the JSON that /openapi.json describes"))
 }
 
 /// A list of which only the first `MAX` items are kept, and the others counted.

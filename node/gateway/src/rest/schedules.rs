@@ -13,7 +13,6 @@ use hyper::StatusCode;
 use hyper::header::IF_NONE_MATCH;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::marker::PhantomData;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -30,7 +29,7 @@ struct ScheduleInput {
 }
 
 fn parse(body: &[u8]) -> Result<ScheduleSettings, Rejection> {
-    let input: ScheduleInput = json::read(body, PhantomData)?;
+    let input: ScheduleInput = json::read(body)?;
     let mut it = ScheduleSettings::new(input.cron);
     it.time_zone = input.tz.unwrap_or(it.time_zone);
     it.catch_up_millis =

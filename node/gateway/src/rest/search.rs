@@ -5,14 +5,12 @@ use super::answer::{Answer, bad_request, ok};
 use super::browse;
 use super::call::Call;
 use super::details;
-use client::{Failure, Stored};
+use crate::search::is_match;
 
 /// The most messages that one request looks at. The cluster bounds their bytes.
 const SCANNED_MAX: u32 = 1_000;
 const MATCHES_DEFAULT: u32 = 100;
 const TEXT_BYTES_MAX: usize = 1_024;
-/// A shorter text, such as an order's number, would match random ids.
-const ID_PREFIX_BYTES_MIN: usize = 8;
 
 pub(super) async fn search(call: Call<'_>) -> Answer {
     let text = call.parameters.text("text").unwrap_or_default().to_ascii_lowercase();
@@ -41,27 +39,4 @@ pub(super) async fn search(call: Call<'_>) -> Answer {
     page["scanned"] = scanned.into();
     page["messages"] = browse::messages_json_with_leases(&call, &matches, body_max).await?.into();
     ok(&page)
-}
-
-/// Whether the message contains `text`, which is in lower case.
-fn is_match(Stored { message, .. }: &Stored, failure: Option<&Failure>, text: &str) -> bool {
-    let contains = |part: &str| part.to_ascii_lowercase().contains(text);
-    let has = |part: &str| contains(part) || unescaped_strings(part).any(|it| contains(&it));
-    (text.len() >= ID_PREFIX_BYTES_MIN && message.id.to_string().starts_with(text))
-        || has(&message.from)
-        || failure.and_then(|it| it.cause.reason()).is_some_and(has)
-        || message.headers.iter().any(|(name, value)| has(&format!("{name}={value}")))
-        || has(&String::from_utf8_lossy(&message.body))
-}
-
-/// The strings of a JSON text that has escapes, which many encoders use for all that is not ASCII.
-fn unescaped_strings(json: &str) -> impl Iterator<Item = String> {
-    let mut rest = if json.contains('\\') { json } else { "" };
-    std::iter::from_fn(move || {
-        rest = &rest[rest.find('"')?..];
-        let mut strings = serde_json::Deserializer::from_str(rest).into_iter();
-        let string = strings.next()?.ok()?;
-        rest = &rest[strings.byte_offset()..];
-        Some(string)
-    })
 }

@@ -13,7 +13,6 @@ use engine::limits::{MESSAGES_PER_SEND_MAX, OPERATION_HEADERS_MAX};
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::marker::PhantomData;
 use tokio::sync::SemaphorePermit;
 
 /// The default deduplication window of a key: five minutes, as in SQS.
@@ -189,7 +188,7 @@ pub(super) async fn read_messages<'a, T>(
 }
 
 pub(super) fn parse_batch(body: &[u8]) -> Result<Vec<(NewMessage, SendOptions)>, Rejection> {
-    let Batch { messages } = json::read(body, PhantomData)?;
+    let Batch { messages } = json::read(body)?;
     let drafts = messages.into_items().map_err(|count| {
         bad_request(format!("{count} messages; split them into batches of {MESSAGES_PER_SEND_MAX}"))
     })?;

@@ -64,7 +64,7 @@ pub(super) fn apply_table(
     settings: &mut impl SettingTable,
     others: &[&str],
 ) -> Result<OtherFields, Rejection> {
-    json::read(body, SettingsUpdateVisitor(settings, others))
+    json::read_with(body, SettingsUpdateVisitor(settings, others))
 }
 
 pub(super) fn with_settings(mut value: Value, settings: &QueueSettings) -> Value {

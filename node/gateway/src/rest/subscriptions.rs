@@ -11,7 +11,6 @@ use engine::limits::CONDITIONS_MAX;
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
-use std::marker::PhantomData;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -32,7 +31,7 @@ struct SubscriptionInput {
 }
 
 fn parse_settings(body: &[u8]) -> Result<SubscriptionSettings, Rejection> {
-    let input: SubscriptionInput = json::read(body, PhantomData)?;
+    let input: SubscriptionInput = json::read(body)?;
     let mut settings = match (input.queue, input.to_topic) {
         (Some(queue), None) => SubscriptionSettings::to_queue(queue),
         (None, Some(_)) if input.wrapped && input.fallback.is_none() => {

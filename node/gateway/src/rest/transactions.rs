@@ -10,7 +10,6 @@ use client::{Handle, QueueError, Refusal, Settlement, Target};
 use engine::limits::{LEASE_MILLIS_DEFAULT, MESSAGES_PER_SEND_MAX};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::marker::PhantomData;
 
 type List<T> = Option<BoundedList<T, MESSAGES_PER_SEND_MAX>>;
 
@@ -78,7 +77,7 @@ fn parse_each<T, U>(
 }
 
 fn parse(body: &[u8]) -> Result<(Steps, Messages), Rejection> {
-    let TransactionInput { settle, messages } = json::read(body, PhantomData)?;
+    let TransactionInput { settle, messages } = json::read(body)?;
     let mut steps = Steps {
         settle: parse_each(settle, "settlement", SettlementInput::parse)?,
         targets: Vec::new(),

@@ -10,7 +10,11 @@ use std::collections::BTreeMap;
 
 /// The details of those messages that have any, by the positions in their receipts, with times in UTC.
 #[derive(Default)]
-pub(super) struct Details(BTreeMap<Position, MessageDetails>);
+pub(super) struct Details {
+    all: BTreeMap<Position, MessageDetails>,
+    /// For unavailable messages, whether they are leased.
+    are_leased: BTreeMap<Position, bool>,
+}
 
 impl Details {
     pub(super) async fn fetch(
@@ -27,16 +31,41 @@ impl Details {
         }
         let found =
             messages.iter().zip(all).filter_map(|((_, position), it)| Some((*position, it?)));
-        Ok(Self(found.filter(|(_, it)| *it != MessageDetails::default()).collect()))
+        let all = found.filter(|(_, it)| *it != MessageDetails::default()).collect();
+        Ok(Self { all, are_leased: BTreeMap::new() })
+    }
+
+    /// Tells leases from delays, if the user may see leases.
+    pub(super) async fn with_states(
+        mut self,
+        client: &Client,
+        queue: &str,
+        messages: &[Stored],
+    ) -> Self {
+        let unavailable = messages.iter().filter(|it| it.unavailable_until.is_some());
+        let positions = Vec::from_iter(unavailable.map(|it| it.receipt.position));
+        for some in positions.chunks(engine::limits::MESSAGES_PER_RECEIVE_MAX) {
+            let leases = client.queue(queue).leases(some).await.unwrap_or_default();
+            self.are_leased.extend(some.iter().copied().zip(leases.iter().map(Option::is_some)));
+        }
+        self
+    }
+
+    pub(super) fn state(&self, position: Position) -> Option<&'static str> {
+        Some(if *self.are_leased.get(&position)? { "leased" } else { "delayed" })
+    }
+
+    pub(super) fn failure(&self, stored: &Stored) -> Option<&client::Failure> {
+        self.all.get(&stored.receipt.position)?.failure.as_ref()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.all.is_empty()
     }
 
     /// A name and a text for each detail of a message.
     pub(super) fn describe(&self, stored: &Stored) -> impl Iterator<Item = (&'static str, String)> {
-        let details = self.0.get(&stored.receipt.position).cloned().unwrap_or_default();
+        let details = self.all.get(&stored.receipt.position).cloned().unwrap_or_default();
         let failure = details
             .failure
             .map(|it| format!("in {} at {}: {}", it.queue, format_timestamp(it.at), it.cause));
@@ -53,7 +82,10 @@ impl Details {
     }
 
     pub(super) fn add_to_json(&self, position: Position, value: &mut Value) {
-        let Some(details) = self.0.get(&position) else { return };
+        if let Some(state) = self.state(position) {
+            value["state"] = state.into();
+        }
+        let Some(details) = self.all.get(&position) else { return };
         if details.priority > 0 {
             value["priority"] = details.priority.into();
         }

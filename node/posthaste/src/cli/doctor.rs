@@ -11,7 +11,7 @@ use client::admin::Node;
 use client::{Client, ErrorKind, Options, QueueError};
 use node::cli::doctor::{
     Examination, Finding, HEALTHY_RESPONSE_TIME_MAX, Urgency, ambiguity_findings,
-    dead_letter_finding,
+    dead_letter_finding, task_findings,
 };
 use node::cli::escape::Escaped;
 use serde_json::json;
@@ -141,6 +141,7 @@ async fn collect_findings(client: &Client) -> Vec<Finding> {
             Err(_) => {}
         }
     }
+    found.extend(task_findings(client, queues.as_deref().unwrap_or_default()).await);
     match queues {
         Ok(queues) => found.extend(queues.iter().filter_map(|it| {
             dead_letter_finding(

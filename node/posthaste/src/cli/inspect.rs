@@ -10,10 +10,12 @@ use super::values::{escape, parse_id, parse_position};
 use super::{Failure, Outcome};
 use clap::Args;
 use client::admin::{Cluster, Node};
-use client::{Client, Read, ReadFrom, Reader, Stored};
+use client::{Client, DroppedFilter, Message, Read, ReadFrom, Reader, Stored};
 use engine::hlc::Hlc;
 use engine::ids::MessageId;
 use engine::wire::client::Health;
+use node::cli::quoted;
+use node::cli::search::is_match;
 use queues::{QueueInfo, UNTIL_EXPIRY_RESUMES};
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -81,9 +83,10 @@ impl ReadArgs {
         messages: &[Stored],
         printer: Printer,
     ) -> Result<Details, Failure> {
-        let names =
-            messages.iter().filter(|_| !self.stale).map(|it| (it.message.id, it.receipt.position));
-        Details::fetch(client, queue, &Vec::from_iter(names), printer).await
+        let messages = if self.stale { &[] } else { messages };
+        let names = Vec::from_iter(messages.iter().map(|it| (it.message.id, it.receipt.position)));
+        let details = Details::fetch(client, queue, &names, printer).await?;
+        Ok(details.with_states(client, queue, messages).await)
     }
 
     /// With `--here` or `--stale`, reports which node answered and how fresh the answer is.
@@ -113,13 +116,16 @@ pub(super) struct BrowseArgs {
     /// Maximum number of messages
     #[arg(long, default_value_t = 100)]
     max: usize,
+    /// Show only messages with this text in their body, headers, sender or failure, in upper or lower case
+    #[arg(long, value_name = "TEXT")]
+    search: Option<String>,
     #[command(flatten)]
     read: ReadArgs,
 }
 
 impl BrowseArgs {
     pub(super) fn new(queue: String, max: usize, read: ReadArgs) -> Self {
-        Self { queue, max, read }
+        Self { queue, max, search: None, read }
     }
 }
 
@@ -172,8 +178,7 @@ pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Out
     let read = args.read.reader(client).get(&args.queue, args.id).await?;
     args.read.print_read_freshness(&read, printer);
     let Some(stored) = read.value.map(|stored| with_utc_timestamps(stored, printer)) else {
-        let what = format!("`{}` holds no message {}", args.queue, args.id);
-        return Err(Failure::Nothing(what));
+        return Err(Failure::Nothing(explain_absence(client, &args.queue, args.id).await));
     };
     let message = &stored.message;
     if args.raw {
@@ -193,9 +198,11 @@ pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Out
         format!("attempts     {}", stored.attempts),
         format!(
             "unavailable  {}",
-            stored
-                .unavailable_until
-                .map_or("no".into(), |it| format_deadline(it, format_timestamp))
+            stored.unavailable_until.map_or("no".into(), |_| format_state(
+                &stored,
+                &details,
+                format_timestamp
+            ))
         ),
     ];
     lines.extend(details.describe(&stored).map(|(name, text)| format!("{name:<13}{text}")));
@@ -205,6 +212,16 @@ pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Out
     }
     lines.push(format!("body         {}", escape(&message.body)));
     Ok(printer.print_result(&value, &lines.join("\n"))?)
+}
+
+async fn explain_absence(client: &Client, queue: &str, id: MessageId) -> String {
+    let (what, mut filter) = (format!("`{queue}` holds no message {id}"), DroppedFilter::default());
+    filter.id = Some(id);
+    let page = client.queue(queue).dropped(filter, 1).await;
+    let Some(dropped) = page.ok().and_then(|mut it| it.messages.pop()) else { return what };
+    let (cause, at) = (dropped.info.cause.name(), format_timestamp(dropped.info.dropped_at));
+    let restore = format!("posthaste dropped restore {} --id {id}", quoted(queue));
+    format!("{what}: it was dropped at {at}, with the cause {cause}; `{restore}` brings it back")
 }
 
 fn format_deadline(stamp: Hlc, format: fn(Hlc) -> String) -> String {
@@ -217,25 +234,30 @@ fn format_deadline(stamp: Hlc, format: fn(Hlc) -> String) -> String {
 pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) -> Outcome {
     let reader = args.read.reader(client);
     let mut found: Vec<Stored> = Vec::new();
+    let (mut after, text) = (None, args.search.as_ref().map(|it| it.to_ascii_lowercase()));
     while found.len() < args.max {
-        let after = found.last().map(|stored| stored.place);
-        let page =
-            reader.browse(&args.queue, after, BROWSE_PAGE_SIZE.min(args.max - found.len())).await?;
-        if found.is_empty() {
+        let wanted = if text.is_some() { BROWSE_PAGE_SIZE } else { args.max - found.len() };
+        let mut page = reader.browse(&args.queue, after, BROWSE_PAGE_SIZE.min(wanted)).await?;
+        if after.is_none() {
             args.read.print_read_freshness(&page, printer);
         }
-        if page.value.is_empty() {
-            break;
+        let Some(last) = page.value.last() else { break };
+        after = Some(last.place);
+        if let Some(text) = &text {
+            let details = args.read.details(client, &args.queue, &page.value, printer).await?;
+            page.value.retain(|it| is_match(it, details.failure(it), text));
         }
         found.extend(page.value.into_iter().map(|stored| with_utc_timestamps(stored, printer)));
     }
+    found.truncate(args.max);
     if found.is_empty() {
-        return Err(Failure::Nothing(format!("`{}` holds no messages", args.queue)));
+        let with = if text.is_some() { " with that text" } else { "" };
+        return Err(Failure::Nothing(format!("`{}` holds no messages{with}", args.queue)));
     }
     let details = args.read.details(client, &args.queue, &found, printer).await?;
     match printer.terminal_width() {
         Some(BROWSE_TABLE_WIDTH_MIN..) if details.is_empty() => {
-            return print_table_with_senders(&found, printer);
+            return print_table_with_senders(&found, &details, printer);
         }
         Some(width) => return print_lines_for_each(&found, &details, width, printer),
         None => {}
@@ -247,8 +269,8 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
         let cells = vec![
             stored.message.id.to_string(),
             stored.attempts.to_string(),
-            format_state(stored),
-            escape(&stored.message.body).chars().take(PREVIEW_CHARS).collect(),
+            format_state(stored, &details, format_brief_time),
+            format_body(&stored.message).chars().take(PREVIEW_CHARS).collect(),
         ];
         let mut value = stored_message_json(&args.queue, stored, &metadata).0;
         details.add_to_json(stored.receipt.position, &mut value);
@@ -257,22 +279,28 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
     Ok(printer.table_truncated(&["id", "attempts", "state", "body"], rows)?)
 }
 
-fn format_state(stored: &Stored) -> String {
-    stored
-        .unavailable_until
-        .map_or("available".to_owned(), |it| format_deadline(it, format_brief_time))
+fn format_state(stored: &Stored, details: &Details, format: fn(Hlc) -> String) -> String {
+    let Some(until) = stored.unavailable_until else { return "available".to_owned() };
+    let state = details.state(stored.receipt.position).map(|it| format!("{it} "));
+    state.unwrap_or_default() + &format_deadline(until, format)
+}
+
+/// The body, after the name of its task if it has one.
+fn format_body(message: &Message) -> String {
+    let task = message.task().map(|it| format!("{} ", escape(it.as_bytes())));
+    task.unwrap_or_default() + &escape(&message.body)
 }
 
 /// Prints browsed messages on a wide terminal.
-fn print_table_with_senders(found: &[Stored], printer: Printer) -> Outcome {
+fn print_table_with_senders(found: &[Stored], details: &Details, printer: Printer) -> Outcome {
     let rows = found.iter().map(|stored| {
         let cells = vec![
             stored.message.id.to_string(),
             stored.attempts.to_string(),
-            format_state(stored),
+            format_state(stored, details, format_brief_time),
             format_brief_time(stored.message.sent_at),
             shortened(&format_sender(&stored.message), SENDER_CHARS),
-            shortened(&escape(&stored.message.body), PREVIEW_CHARS),
+            shortened(&format_body(&stored.message), PREVIEW_CHARS),
         ];
         (Value::Null, cells)
     });
@@ -289,8 +317,12 @@ fn print_lines_for_each(
     for stored in found {
         let Stored { message, attempts, .. } = stored;
         let line = shortened(&format!("  {}", format_message(message)), width.into());
-        let mut text =
-            format!("{}  {}, attempts: {attempts}\n{line}", message.id, format_state(stored));
+        let mut text = format!(
+            "{}  {}, attempts: {attempts}\n{line}",
+            message.id,
+            format_state(stored, details, format_brief_time)
+        );
+        text.extend(message.task().map(|task| format!("\n  task {}", escape(task.as_bytes()))));
         text.extend(details.describe(stored).map(|(name, text)| format!("\n  {name} {text}")));
         printer.print_result(&Value::Null, &text)?;
     }

@@ -37,6 +37,7 @@ mod users;
 mod values;
 mod work;
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use client::{Client, Options, Pass};
 use failure::Failure;
@@ -228,8 +229,9 @@ fn definition() -> clap::Command {
 
 fn parse_arguments() -> Result<Cli, clap::Error> {
     let mut definition = definition();
-    let mut cli =
-        Cli::from_arg_matches(&definition.try_get_matches_from_mut(std::env::args_os())?)?;
+    let mut cli = Cli::from_arg_matches(
+        &definition.try_get_matches_from_mut(std::env::args_os()).map_err(with_worker_tip)?,
+    )?;
     let nodes = &mut cli.shared.nodes;
     // An unset variable in `--nodes "$NODES"` must not lead to the default node.
     if !nodes.is_empty() && nodes.iter().all(String::is_empty) {
@@ -241,6 +243,15 @@ fn parse_arguments() -> Result<Cli, clap::Error> {
 }
 
 /// Parses the arguments, runs the command and reports the outcome.
+/// The command that runs Python tasks belongs to the Python package.
+fn with_worker_tip(mut error: clap::Error) -> clap::Error {
+    if error.get(ContextKind::InvalidSubcommand) == Some(&ContextValue::String("worker".into())) {
+        let tip = "for Python tasks, run `python -m posthaste worker MODULE:APP`";
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    error
+}
+
 pub(crate) fn main() -> ExitCode {
     let cli = match parse_arguments() {
         Ok(cli) => cli,

@@ -211,11 +211,14 @@ fn print_event(printer: Printer, event: &WorkEvent) {
         WorkEvent::LeaseLost { id, attempt, .. } => {
             json!({"event": "lease_lost", "id": id.to_string(), "attempt": attempt})
         }
+        WorkEvent::Deleted { id, attempt, .. } => {
+            json!({"event": "deleted", "id": id.to_string(), "attempt": attempt})
+        }
         WorkEvent::CallFailed(error) => {
             json!({"event": "call_failed", "reason": error.to_string()})
         }
-        WorkEvent::Throttled { failures, .. } => {
-            json!({"event": "throttled", "failures": failures})
+        WorkEvent::Throttled { failures, task, .. } => {
+            json!({"event": "throttled", "failures": failures, "task": task})
         }
         WorkEvent::Recovered => json!({"event": "recovered"}),
         _ => return,
@@ -226,6 +229,7 @@ fn print_event(printer: Printer, event: &WorkEvent) {
 fn to_failure(error: WorkError) -> Failure {
     match error {
         WorkError::Queue(error) => error.into(),
+        WorkError::ClusterReplaced => Failure::Refused(error.kind(), error.to_string()),
         WorkError::InvalidOption { .. } => Failure::Usage(error.to_string()),
         _ => Failure::Items {
             kind: error.kind(),

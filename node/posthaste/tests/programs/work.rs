@@ -150,12 +150,12 @@ async fn a_failure_is_reported_and_becomes_the_reason_of_the_dead_letter() {
 }
 
 #[tokio::test]
-async fn a_lost_lease_kills_the_program_and_its_children() {
+async fn a_deletion_kills_the_program_and_its_children() {
     let (cluster, _client, queue) = node_with_jobs(&["job"]).await;
     let worker = Process::spawn(work(&cluster, "--lease 2s", &["sh", "-c", HANGS]));
     let [grandchild, _] = started(&worker);
     queue.purge().await.unwrap();
-    worker.wait_for_line("has lost its lease");
+    worker.wait_for_line("was deleted, so attempt 1 is cancelled");
     until_ended(grandchild).await;
 }
 

@@ -136,9 +136,9 @@ impl Program {
             _ => end,
         };
         let end = match (end, output.zip(results)) {
-            (JobEnd::Succeeded | JobEnd::Failed(_), Some((Err(problem), _))) => {
-                JobEnd::Failed(problem)
-            }
+            // The program has done its work, and must not do it again because of its result.
+            (JobEnd::Succeeded, Some((Err(problem), _))) => JobEnd::Rejected(problem),
+            (JobEnd::Failed(_), Some((Err(problem), _))) => JobEnd::Failed(problem),
             (JobEnd::Succeeded, Some((Ok(output), results))) => {
                 results.commit(&delivery, output).await.unwrap_or_else(|fault| self.give_up(fault))
             }

@@ -1,11 +1,11 @@
 //! Sends a program's output in the transaction that acknowledges its input.
 
 use crate::cli::output::Printer;
-use client::{Client, Delivery, ErrorKind, JobEnd, NewMessage, QueueError, Settlement, Target};
+use client::{
+    Client, Delivery, ErrorKind, JobEnd, NewMessage, QueueError, Settlement, Target, Transaction,
+    commit_outputs,
+};
 use std::sync::Once;
-use std::time::Duration;
-
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) fn parse_name<const BYTES_MAX: usize>(name: &str) -> Result<String, String> {
     match (1..=BYTES_MAX).contains(&name.len()) {
@@ -24,8 +24,7 @@ pub(super) struct Results {
 }
 
 impl Results {
-    /// Retries until the job is cancelled, which is safe because only one transaction can acknowledge the input. An
-    /// error means that no other job could commit either.
+    /// Retries until the job is cancelled. An error means that no other job could commit either.
     pub(super) async fn commit(&self, input: &Delivery, output: Vec<u8>) -> Result<JobEnd, String> {
         if output.is_empty() {
             self.empty_warning.call_once(|| {
@@ -44,33 +43,32 @@ impl Results {
         result
             .headers
             .extend(input.message.headers.iter().filter(|it| is_of_trace(&it.0)).cloned());
-        let mut has_warned = false;
-        loop {
-            let Err(error) = self.try_commit(input, result.clone()).await else {
-                return Ok(JobEnd::Succeeded);
-            };
-            let text = format!("cannot send the result to `{}`: {error}", self.target.name());
-            match error.kind() {
-                ErrorKind::ReplyLost => return Ok(JobEnd::Succeeded),
-                ErrorKind::LeaseLost => return Ok(JobEnd::LeaseLost),
-                ErrorKind::TooLarge => return Ok(JobEnd::Failed(text)),
-                // A body above the cluster's limit. The names were checked at the start.
-                _ if matches!(error, QueueError::BadValue(_)) => return Ok(JobEnd::Failed(text)),
-                kind if !kind.is_retryable() => return Err(text),
-                _ => self.printer.print_warnings((!has_warned).then(|| text + "; retrying")),
-            }
-            has_warned = true;
-            tokio::time::sleep(RETRY_PAUSE).await;
+        let explain = |error: &QueueError| {
+            format!("cannot send the result to `{}`: {error}", self.target.name())
+        };
+        let warning = Once::new();
+        let on_wait = |error: &QueueError| {
+            warning.call_once(|| self.printer.print_warnings([explain(error) + "; retrying"]));
+        };
+        let Err(error) = commit_outputs(|| self.transaction(input, result.clone()), on_wait).await
+        else {
+            return Ok(JobEnd::Succeeded);
+        };
+        match error.kind() {
+            ErrorKind::LeaseLost => Ok(JobEnd::LeaseLost),
+            ErrorKind::TooLarge => Ok(JobEnd::Rejected(explain(&error))),
+            // A body above the cluster's limit. The names were checked at the start.
+            _ if matches!(error, QueueError::BadValue(_)) => Ok(JobEnd::Rejected(explain(&error))),
+            _ => Err(explain(&error)),
         }
     }
 
-    async fn try_commit(&self, input: &Delivery, result: NewMessage) -> Result<(), QueueError> {
+    fn transaction(&self, input: &Delivery, result: NewMessage) -> Transaction {
         let transaction =
             self.client.transaction().settle(&self.source, input.handle, Settlement::Acknowledge);
-        let transaction = match &self.target {
+        match &self.target {
             Target::Topic(topic) => transaction.publish(topic, result),
             queue => transaction.send(queue.name(), result),
-        };
-        transaction.commit().await.map(drop)
+        }
     }
 }

@@ -1,0 +1,247 @@
+"""Enums, dataclasses, sets and Pydantic models as arguments. They travel as plain data, and annotations restore them."""
+
+import dataclasses
+import functools
+import inspect
+import sys
+import types
+import typing
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import date, datetime, time
+from decimal import Decimal
+from enum import Enum
+from typing import Any
+from uuid import UUID
+
+from .._signatures import signature_of
+from . import codec
+
+_UNRESOLVED = object()
+_FROM_TEXT: dict[object, Callable[[str], object]] = {
+    datetime: datetime.fromisoformat,
+    date: date.fromisoformat,
+    time: time.fromisoformat,
+    UUID: UUID,
+    Decimal: Decimal,
+}
+
+Arguments = tuple[Sequence[Any], dict[str, Any]]
+
+
+class ConversionError(TypeError):
+    """Names a parameter and its type, but no value."""
+
+
+class Parameters:
+    """The annotations of a function, which are resolved at their first use."""
+
+    def __init__(self, function: Callable[..., object]) -> None:
+        self._function = function
+
+    def flatten(self, args: Sequence[Any], kwargs: dict[str, Any]) -> Arguments:
+        """Raises `TypeError` unless each argument would arrive as it is."""
+
+        def flatten_checked(name: str, annotation: object, value: object) -> object:
+            if annotation is inspect.Parameter.empty:
+                return value
+            plain = flatten(value)
+            if annotation is _UNRESOLVED or not codec.is_encodable(plain):
+                return plain
+            arrived = _restore_argument(name, annotation, plain, False)
+            # Plain data may arrive as the type that it describes.
+            if not codec.is_encodable(value) and not _is_same(value, arrived):
+                raise TypeError(
+                    f"the argument `{name}` of type {type(value).__name__} would not arrive as it is; annotate the "
+                    "parameter with its exact type, and keep its data in plain fields"
+                )
+            return plain
+
+        is_plain = not self._restored and codec.is_encodable([*args, *kwargs.values()])
+        return (args, kwargs) if is_plain else self._map(flatten_checked, args, kwargs)
+
+    def restore(self, args: Sequence[Any], kwargs: dict[str, Any], *, is_foreign: bool = False) -> Arguments:
+        """Foreign data is any JSON, so it has dates as text, and may have further fields."""
+        if not self._restored and not is_foreign:
+            return args, kwargs
+        return self._map(functools.partial(_restore_argument, is_foreign=is_foreign), args, kwargs)
+
+    def first_annotation(self) -> object:
+        return next(iter(self._annotations.values()), None)
+
+    @functools.cached_property
+    def _signature(self) -> inspect.Signature:
+        return signature_of(self._function, follow_wrapped=True)
+
+    @functools.cached_property
+    def _annotations(self) -> dict[str, object]:
+        function = inspect.unwrap(self._function)
+        scope = getattr(getattr(function, "func", function), "__globals__", {})
+        return {name: _resolve(it.annotation, scope) for name, it in self._signature.parameters.items()}
+
+    @functools.cached_property
+    def _restored(self) -> set[str]:
+        return {name for name, it in self._annotations.items() if _is_restored(it)}
+
+    def _map(
+        self, change: Callable[[str, object, Any], object], args: Sequence[Any], kwargs: dict[str, Any]
+    ) -> Arguments:
+        parameters = self._signature.parameters.values()
+        positions = [it.name for it in parameters if it.kind <= it.POSITIONAL_OR_KEYWORD]
+        keywords = {it.name for it in parameters if it.kind in (it.POSITIONAL_OR_KEYWORD, it.KEYWORD_ONLY)}
+        rest = {it.kind: it.name for it in parameters}
+        # A decorator supplies the first arguments that are missing.
+        required = [
+            it for it in parameters if it.name in positions and it.default is it.empty and it.name not in kwargs
+        ]
+        positions = positions[max(0, len(required) - len(args)) :]
+        positions += [rest.get(inspect.Parameter.VAR_POSITIONAL, "")] * (len(args) - len(positions))
+
+        def one(name: str, value: object) -> object:
+            return change(name, self._annotations.get(name, inspect.Parameter.empty), value)
+
+        others = rest.get(inspect.Parameter.VAR_KEYWORD, "")
+        changed = {name: one(name if name in keywords else others, it) for name, it in kwargs.items()}
+        return [one(name, it) for name, it in zip(positions, args)], changed
+
+
+def flatten(value: Any, leaf: Callable[[Any], object] = lambda it: it) -> object:
+    """The value in the types of `codec`. `leaf` converts any other type."""
+    if isinstance(value, Enum):
+        return flatten(value.value, leaf)
+    if isinstance(value, dict):
+        return {flatten(key, leaf): flatten(it, leaf) for key, it in value.items()}
+    if isinstance(value, list | set | frozenset):
+        return [flatten(it, leaf) for it in value]
+    if isinstance(value, tuple):
+        return tuple(flatten(it, leaf) for it in value)
+    if type(value) in codec.TYPES:
+        return value
+    if _is_model(type(value)):
+        return flatten(
+            value.model_dump(by_alias=True, round_trip=True), sys.modules["pydantic_core"].to_jsonable_python
+        )
+    if dataclasses.is_dataclass(type(value)):
+        return {it.name: flatten(getattr(value, it.name), leaf) for it in dataclasses.fields(value) if it.init}
+    for base, exact in ((str, str.__str__), (int, int), (float, float)):
+        if isinstance(value, base):
+            return typing.cast(Callable[[Any], object], exact)(value)
+    return leaf(value)
+
+
+def _is_model(kind: object) -> bool:
+    pydantic = sys.modules.get("pydantic.main")
+    return (
+        bool(pydantic)
+        and isinstance(kind, type)
+        and hasattr(kind, "model_validate")
+        and issubclass(kind, getattr(pydantic, "BaseModel", ()))
+    )
+
+
+def _resolve(annotation: object, scope: dict[str, Any]) -> object:
+    if annotation is inspect.Parameter.empty:
+        return annotation
+    try:
+        return typing.get_type_hints(types.SimpleNamespace(__annotations__={"it": annotation}), scope)["it"]
+    except Exception:  # noqa: BLE001 - an annotation is any expression
+        return _UNRESOLVED
+
+
+@functools.cache
+def _field_annotations(kind: type) -> dict[str, object]:
+    def scope(name: str) -> dict[str, Any]:
+        owner = next(it for it in reversed(kind.__mro__) if name in vars(it).get("__dataclass_fields__", ()))
+        nested = {name: it for name, it in vars(owner).items() if isinstance(it, type)}
+        return {**vars(sys.modules.get(owner.__module__, sys)), **nested, kind.__name__: kind}
+
+    return {it.name: _resolve(it.type, scope(it.name)) for it in dataclasses.fields(kind) if it.init}
+
+
+def _parts(annotation: Any) -> tuple[Any, tuple[Any, ...]]:
+    """An annotation's class and arguments, behind any `NewType` or `type` statement."""
+    while type(annotation).__name__ in ("NewType", "TypeAliasType"):
+        try:
+            annotation = getattr(annotation, "__supertype__", None) or annotation.__value__
+        except NameError:
+            annotation = _UNRESOLVED
+    return typing.get_origin(annotation) or annotation, typing.get_args(annotation)
+
+
+def _is_restored(annotation: object, depth: int = 0) -> bool:
+    kind, arguments = _parts(annotation)
+    if isinstance(kind, type) and (
+        issubclass(kind, Enum | set | frozenset) or dataclasses.is_dataclass(kind) or _is_model(kind)
+    ):
+        return True
+    # An alias may refer to itself.
+    return depth < 4 and any(_is_restored(it, depth + 1) for it in arguments)
+
+
+def _restore_argument(name: str, annotation: object, value: object, is_foreign: bool) -> object:
+    try:
+        return _restore(annotation, value, is_foreign) if is_foreign or _is_restored(annotation) else value
+    except Exception as error:
+        shown = annotation.__name__ if isinstance(annotation, type) else annotation
+        raise ConversionError(f"the argument `{name}` is not a valid {shown}") from error
+
+
+def _restore(annotation: object, value: Any, is_foreign: bool) -> object:
+    kind, arguments = _parts(annotation)
+    if kind in (typing.Union, types.UnionType):
+        return None if value is None else _restore_member(arguments, value, is_foreign)
+    if not isinstance(kind, type):
+        return value
+    if issubclass(kind, Enum):
+        return kind(value)
+    if _is_model(kind):
+        return typing.cast(Any, kind).model_validate(value, strict=False)
+    if dataclasses.is_dataclass(kind):
+        fields = _field_annotations(kind)
+        known = ((name, it) for name, it in value.items() if name in fields or not is_foreign)
+        return kind(**{name: _restore(fields[name], it, is_foreign) for name, it in known})
+    if is_foreign and kind in _FROM_TEXT:
+        return _FROM_TEXT[kind](str(value))
+    if isinstance(value, dict) and issubclass(kind, Mapping) and len(arguments) == 2:
+        keys, values = arguments
+        return {_restore(keys, key, is_foreign): _restore(values, it, is_foreign) for key, it in value.items()}
+    if isinstance(value, list | tuple) and issubclass(kind, Iterable):
+        is_fixed = kind is tuple and arguments and ... not in arguments
+        each = arguments if is_fixed else (arguments[:1] or (Any,)) * len(value)
+        items = (_restore(member, it, is_foreign) for member, it in zip(each, value, strict=True))
+        return (kind if kind in (set, frozenset, tuple) else type(value))(items)
+    return value
+
+
+def _restore_member(members: Sequence[object], value: object, is_foreign: bool) -> object:
+    """The first member of a union that fits."""
+    failure = None
+    for member in members:
+        kind = _parts(member)[0]
+        try:
+            restored = _restore(member, value, is_foreign)
+            if (
+                not isinstance(kind, type)
+                or kind is Any
+                or isinstance(restored, dict if typing.is_typeddict(kind) else kind)
+            ):
+                return restored
+        except Exception as error:  # noqa: BLE001 - raised unless another member fits
+            failure = error
+    if failure:
+        raise failure
+    return value
+
+
+def _is_same(sent: Any, arrived: Any) -> bool:
+    """A subclass of a scalar may arrive as that scalar."""
+    if _is_model(type(sent)):
+        return type(arrived) is type(sent) and _is_same(dict(sent), dict(arrived))
+    if dataclasses.is_dataclass(type(sent)):
+        names = [it.name for it in dataclasses.fields(sent) if it.init]
+        return type(arrived) is type(sent) and all(_is_same(getattr(sent, it), getattr(arrived, it)) for it in names)
+    if isinstance(sent, dict):
+        return isinstance(arrived, dict) and _is_same([*sent.items()], [*arrived.items()])
+    if isinstance(sent, list | tuple):
+        is_alike = isinstance(arrived, list | tuple) and len(sent) == len(arrived)
+        return is_alike and not hasattr(sent, "_fields") and all(map(_is_same, sent, arrived))
+    return bool(sent == arrived)

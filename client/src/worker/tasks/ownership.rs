@@ -1,0 +1,332 @@
+//! Decides which version of an app owns its schedules and subscriptions, and what the owner has to change. Does no I/O,
+//! and counts rounds instead of time. Next: `reconcile`, which surveys the cluster and takes the steps.
+//!
+//! The version that started last owns the queues that it serves, and records that in a [`Claim`] on each. A worker of
+//! another version changes nothing there, and *challenges* the claim. If no worker answers for a few rounds, the
+//! challenger takes over, as after a rollback. A queue that only an earlier version had is cleared in the same way.
+
+use super::app::{App, Task, Trigger};
+use super::marks::{self, APP_HEADER, Claim, SCHEDULE_PREFIX, SUBSCRIBER_APP, SUBSCRIBER_TASK};
+use super::retry::SPARE_DELIVERIES;
+use queues::{Description, ScheduleInfo, Subscription, TASK_HEADER};
+use std::collections::{BTreeMap, BTreeSet};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// A worker answers within two of its rounds.
+const UNANSWERED_ROUNDS_MAX: u32 = 4;
+/// A claim names no more queues than this, since attributes are bounded.
+const LINKED_QUEUES_MAX: usize = 128;
+
+/// A schedule or subscription that calls a task.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Found {
+    pub(super) queue: String,
+    pub(super) task: String,
+    /// `None` if release 0.1.3 has set it, or if it is hidden.
+    app: Option<String>,
+    is_hidden: bool,
+    pub(super) trigger: Trigger,
+    pub(super) is_paused: bool,
+    /// That of a subscription.
+    pub(super) id: u64,
+}
+
+impl Found {
+    pub(super) fn of_schedule(it: ScheduleInfo) -> Option<Self> {
+        let header = |name| Some(it.settings.headers.iter().find(|it| it.0 == name)?.1.clone());
+        let (task, is_hidden) =
+            (it.name.strip_prefix(SCHEDULE_PREFIX)?.to_owned(), marks::is_hidden(&it));
+        (is_hidden || header(TASK_HEADER).as_ref() == Some(&task)).then_some(())?;
+        let (app, trigger) = (header(APP_HEADER), Trigger::Schedule(it.settings));
+        Some(Self { queue: it.queue, task, app, is_hidden, trigger, is_paused: it.paused, id: 0 })
+    }
+
+    pub(super) fn of_subscription(it: Subscription) -> Option<Self> {
+        let marks = &it.settings.attributes;
+        let (app, task) = (marks.get(SUBSCRIBER_APP)?.clone(), marks.get(SUBSCRIBER_TASK)?.clone());
+        let queue = it.settings.target.name().to_owned();
+        let trigger = Trigger::Subscription(it.topic, it.settings);
+        Some(Self {
+            queue,
+            task,
+            app: Some(app),
+            is_hidden: false,
+            trigger,
+            is_paused: false,
+            id: it.id,
+        })
+    }
+
+    /// Whether the other can be set over it.
+    pub(super) fn has_place_of(&self, other: &Self) -> bool {
+        self.queue == other.queue
+            && match (&self.trigger, &other.trigger) {
+                (Trigger::Schedule(_), Trigger::Schedule(_)) => true,
+                (Trigger::Subscription(own, _), Trigger::Subscription(topic, _)) => own == topic,
+                _ => false,
+            }
+    }
+
+    fn is_as(&self, wanted: &Self) -> bool {
+        let mut trigger = self.trigger.clone();
+        if let (true, Trigger::Schedule(own), Trigger::Schedule(other)) =
+            (self.is_hidden, &mut trigger, &wanted.trigger)
+        {
+            (own.body, own.headers) = (other.body.clone(), other.headers.clone());
+        }
+        self.queue == wanted.queue && trigger == wanted.trigger
+    }
+}
+
+/// What a round has read. The triggers were read first, so none is the work of a version that the queues do not show.
+#[derive(Default, Debug)]
+pub(super) struct Survey {
+    pub(super) triggers: Vec<Found>,
+    /// Those that exist, and that the worker may read.
+    pub(super) queues: BTreeMap<String, Description>,
+}
+
+#[derive(Debug)]
+pub(super) enum Step {
+    /// Calls [`marks::set_limits`] for this source.
+    Limits(usize),
+    /// Replaces a claim, if it is still `old`. Otherwise the round is outdated.
+    Claim {
+        queue: String,
+        old: Option<Claim>,
+        new: Option<Claim>,
+    },
+    /// Gives a task this trigger or none, in place of the old ones.
+    Replace {
+        old: Vec<Found>,
+        new: Option<Found>,
+    },
+    Warn(String),
+}
+
+/// One worker's part in this.
+#[derive(Clone, Debug)]
+pub(super) struct Owner<'a> {
+    app: &'a App,
+    version: u64,
+    /// By task.
+    wanted: BTreeMap<&'a str, Option<Found>>,
+    /// Until a round has been completed.
+    pub(super) is_starting: bool,
+    /// The queues whose claims, and whose limits, the worker may not change.
+    pub(super) unclaimable: BTreeSet<String>,
+    pub(super) unlimitable: BTreeSet<String>,
+    /// For each challenged claim: its generation and answers, and for how many rounds they have stayed the same.
+    challenges: BTreeMap<String, ((u64, u64), u32)>,
+}
+
+impl<'a> Owner<'a> {
+    pub(super) fn new(app: &'a App) -> Self {
+        let wanted = BTreeMap::from_iter(app.tasks.iter().map(|it| (&*it.name, marked(app, it))));
+        let declared = (Vec::from_iter(wanted.values().flatten()), &app.queues);
+        let version = xxh3_64(format!("{declared:?}").as_bytes());
+        let (unclaimable, unlimitable, challenges) = Default::default();
+        Self { app, version, wanted, is_starting: true, unclaimable, unlimitable, challenges }
+    }
+
+    /// The delivery limit of the app's queues. Any task can be sent to any of them.
+    pub(super) fn deliveries(&self) -> u32 {
+        self.app.tasks.iter().map(|it| it.retries).max().unwrap_or(0) + 1 + SPARE_DELIVERIES
+    }
+
+    /// The queues that claims on the served ones name.
+    pub(super) fn linked(&self, survey: &Survey) -> BTreeSet<String> {
+        let served = self.app.sources.iter().filter_map(|it| self.claim(survey, &it.queue));
+        served.flat_map(|it| it.queues).collect()
+    }
+
+    /// Whether a trigger may belong to this app.
+    pub(super) fn is_own(&self, found: &Found) -> bool {
+        match &found.app {
+            Some(app) => *app == self.app.name,
+            None => !self.app.is_named || self.app.queues.contains(&found.queue),
+        }
+    }
+
+    pub(super) fn plan(&mut self, survey: &Survey) -> Vec<Step> {
+        let mut steps = self.limits(survey);
+        let own = Vec::from_iter(survey.triggers.iter().filter(|it| self.is_own(it)));
+        let known = own.iter().filter(|it| self.wanted.contains_key(&*it.task));
+        let served = BTreeSet::from_iter(self.app.sources.iter().map(|it| it.queue.clone()));
+        let mut former = self.linked(survey);
+        former.retain(|it| !served.contains(it) && !self.app.queues.contains(it));
+        let relevant = served.iter().chain(&former).chain(known.map(|it| &it.queue));
+        let claims = relevant.filter_map(|it| Some((it.clone(), self.claim(survey, it)?)));
+        let (mine, rivals): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            claims.partition(|(_, it)| it.version == self.version);
+        let abandoned = self.count_unanswered(&rivals);
+
+        let is_moving = |it: &Found| self.wanted_here(&it.task).is_some();
+        let mut obstacles =
+            served.iter().chain(own.iter().filter(|it| is_moving(it)).map(|it| &it.queue));
+        let mut generation = mine.values().map(|it| it.generation).max().unwrap_or(0);
+        let rank = |generation| (generation, self.version);
+        let outranks =
+            |claim: &Claim, generation| (claim.generation, claim.version) > rank(generation);
+        let takes_over = self.is_starting
+            || obstacles.any(|it| {
+                abandoned.contains(it) && (served.contains(it) || outranks(&rivals[it], generation))
+            });
+        if takes_over {
+            generation = rivals.values().map(|it| it.generation + 1).fold(generation, u64::max);
+        }
+        // A former queue that a later worker has claimed is that one's.
+        former.retain(|it| rivals.get(it).is_some_and(|claim| !outranks(claim, generation)));
+        let is_superseded = !takes_over && served.iter().any(|it| rivals.contains_key(it));
+        let mut owned = served.clone();
+        owned.retain(|it| takes_over || mine.contains_key(it) || !is_superseded);
+        owned.retain(|it| self.is_starting || !self.unclaimable.contains(it));
+        let cleared =
+            BTreeSet::from_iter(former.intersection(&abandoned).filter(|_| !owned.is_empty()));
+
+        let with_triggers = self.wanted.values().flatten().map(|it| &it.queue);
+        let links =
+            former.iter().chain(with_triggers).chain(&self.app.queues).take(LINKED_QUEUES_MAX);
+        let queues = BTreeSet::from_iter(links.cloned());
+        for queue in owned.iter().filter(|it| !self.unclaimable.contains(*it)) {
+            let old = self.claim(survey, queue);
+            let answers = old.as_ref().map_or(0, |it| it.answers + u64::from(it.is_challenged));
+            let (version, queues) = (self.version, queues.clone());
+            let new = Some(Claim { generation, version, queues, is_challenged: false, answers });
+            steps.extend((old != new).then(|| Step::Claim { queue: queue.clone(), old, new }));
+        }
+        for (queue, claim) in &rivals {
+            if !owned.contains(queue) && !claim.is_challenged && !self.unclaimable.contains(queue) {
+                let new = Some(Claim { is_challenged: true, ..claim.clone() });
+                steps.push(Step::Claim { queue: queue.clone(), old: Some(claim.clone()), new });
+            }
+        }
+
+        let may_move = |queue: &String| match rivals.get(queue) {
+            Some(claim) => {
+                owned.contains(queue) || !served.contains(queue) && !outranks(claim, generation)
+            }
+            None => true,
+        };
+        let may_remove = |queue: &String| match rivals.contains_key(queue) {
+            true => owned.contains(queue) || abandoned.contains(queue) && may_move(queue),
+            false => !owned.is_empty(),
+        };
+        for (task, wanted) in &self.wanted {
+            let mut old =
+                Vec::from_iter(own.iter().filter(|it| it.task == *task).map(|it| (*it).clone()));
+            match wanted {
+                Some(new) if owned.contains(&new.queue) => {
+                    if let Some(other) = old.iter().find(|it| !may_move(&it.queue)) {
+                        steps.push(Step::Warn(taken_warning(other)));
+                    } else if !matches!(&old[..], [only] if only.is_as(new)) {
+                        steps.push(Step::Replace { old, new: Some(new.clone()) });
+                    }
+                }
+                Some(_) => {}
+                None => {
+                    old.retain(|it| may_remove(&it.queue));
+                    steps.extend((!old.is_empty()).then_some(Step::Replace { old, new: None }));
+                }
+            }
+        }
+        for &found in own.iter().filter(|it| !self.wanted.contains_key(&*it.task)) {
+            let is_mine = owned.contains(&found.queue) || cleared.contains(&found.queue);
+            steps.extend(is_mine.then(|| match found.app {
+                Some(_) => Step::Replace { old: vec![found.clone()], new: None },
+                None => Step::Warn(obsolete_warning(found)),
+            }));
+        }
+        for queue in cleared.into_iter().filter(|it| !self.unclaimable.contains(*it)) {
+            steps.push(Step::Claim {
+                queue: queue.clone(),
+                old: Some(rivals[queue].clone()),
+                new: None,
+            });
+            steps.extend(leftover_warning(&survey.queues[queue]).map(Step::Warn));
+        }
+        steps
+    }
+
+    fn claim(&self, survey: &Survey, queue: &str) -> Option<Claim> {
+        Claim::read(&survey.queues.get(queue)?.settings, &self.app.name)
+    }
+
+    /// The task's trigger, if that is on a served queue.
+    fn wanted_here(&self, task: &str) -> Option<&Found> {
+        self.wanted.get(task)?.as_ref().filter(|it| self.app.serves(&it.queue))
+    }
+
+    fn limits(&self, survey: &Survey) -> Vec<Step> {
+        let mut steps = Vec::new();
+        for (at, source) in self.app.sources.iter().enumerate() {
+            let old = survey.queues.get(&source.queue).map(|it| it.settings.clone());
+            let mut new = old.clone().unwrap_or_default();
+            marks::set_limits(&mut new, self.deliveries(), &source.dead_letter);
+            let attempts = self.deliveries() - SPARE_DELIVERIES;
+            if let Some(limit) = new.retention.max_deliveries.filter(|it| *it < attempts) {
+                let queue = &source.queue;
+                steps.push(Step::Warn(format!(
+                    "queue {queue} delivers a call at most {limit} time(s), although a task has {attempts} attempts"
+                )));
+            }
+            if old != Some(new) && !self.unlimitable.contains(&source.queue) {
+                steps.push(Step::Limits(at));
+            }
+        }
+        steps
+    }
+
+    /// Returns the queues whose claims nobody has defended for long enough.
+    fn count_unanswered(&mut self, rivals: &BTreeMap<String, Claim>) -> BTreeSet<String> {
+        let earlier = std::mem::take(&mut self.challenges);
+        for (queue, claim) in rivals.iter().filter(|(_, it)| it.is_challenged) {
+            let state = (claim.generation, claim.answers);
+            let rounds = earlier.get(queue).filter(|it| it.0 == state).map_or(0, |it| it.1);
+            self.challenges.insert(queue.clone(), (state, rounds + 1));
+        }
+        let silent = self.challenges.iter().filter(|(_, it)| it.1 >= UNANSWERED_ROUNDS_MAX);
+        silent.map(|(queue, _)| queue.clone()).collect()
+    }
+}
+
+/// A task's trigger as the cluster stores it.
+fn marked(app: &App, task: &Task) -> Option<Found> {
+    let (queue, mut trigger) = task.trigger.clone()?;
+    let mark = |names: [&str; 2]| {
+        names.map(str::to_owned).into_iter().zip([task.name.clone(), app.name.clone()])
+    };
+    match &mut trigger {
+        Trigger::Schedule(it) => it.headers.extend(mark([TASK_HEADER, APP_HEADER])),
+        Trigger::Subscription(_, it) => {
+            it.attributes.extend(mark([SUBSCRIBER_TASK, SUBSCRIBER_APP]))
+        }
+    }
+    let (task, app) = (task.name.clone(), Some(app.name.clone()));
+    Some(Found { queue, task, app, is_hidden: false, trigger, is_paused: false, id: 0 })
+}
+
+fn quoted(word: &str) -> String {
+    shlex::try_quote(word).map_or_else(|_| word.to_owned(), Into::into)
+}
+
+fn obsolete_warning(Found { queue, task, .. }: &Found) -> String {
+    let (name, queue) = (quoted(&format!("{SCHEDULE_PREFIX}{task}")), quoted(queue));
+    format!(
+        "no task has this schedule; if it is obsolete, run: posthaste schedule delete {name} --queue {queue}"
+    )
+}
+
+fn taken_warning(Found { queue, task, .. }: &Found) -> String {
+    format!(
+        "a version of the app that started later has moved the task `{task}` to queue {queue}; if that is a separate \
+         deployment, give each its own App(name=)"
+    )
+}
+
+fn leftover_warning(Description { info, .. }: &Description) -> Option<String> {
+    let (count, queue) = (info.available + info.leased + info.delayed, quoted(&info.name));
+    (count > 0).then(|| {
+        format!("the app no longer has the queue {queue}, in which {count} call(s) wait; to run them, start a worker with --queues {queue}")
+    })
+}

@@ -1,0 +1,163 @@
+//! A task has one schedule or subscription, through moves, renames, rollbacks and versions side by side.
+
+use super::*;
+use crate::test_your_app::worker::run;
+use client::{SubscriptionSettings, SubscriptionsOf};
+
+/// More than a challenge takes.
+const SETTLING: Duration = Duration::from_secs(20);
+
+async fn schedules(client: &Client) -> Vec<String> {
+    let all = client.schedules().await.unwrap();
+    all.iter().map(|it| format!("{}@{}", it.name.trim_start_matches("task."), it.queue)).collect()
+}
+
+/// Asserts that the schedules are these now, and stay so.
+async fn assert_stay(client: &Client, expected: &[&str]) {
+    for _ in 0..SETTLING.as_secs() {
+        assert_eq!(schedules(client).await, expected);
+        sleep(SECOND).await;
+    }
+}
+
+#[test]
+fn the_version_that_started_last_owns_the_schedules_until_it_is_gone() {
+    let changes: [(&[&str], &[&str]); 6] = [
+        (&["tick@q"], &["tick@new"]),
+        (&["tick@old"], &["tick@new"]),
+        (&["tick@q"], &["renamed@q"]),
+        (&["tick@q"], &["tick"]),
+        (&["tick"], &["tick@q"]),
+        (&["tick@q"], &["added@q", "tick@q"]),
+    ];
+    for (old, new) in changes {
+        run(async move |client| {
+            let with_cron = |all: &[&'static str]| {
+                Vec::from_iter(all.iter().copied().filter(|it| it.contains('@')))
+            };
+            let ledger = Ledger::default();
+            let _old = ledger.start(&client, app(old));
+            sleep(3 * SECOND).await;
+            let canary = ledger.start(&client, app(new));
+            sleep(SECOND).await;
+            assert_stay(&client, &with_cron(new)).await;
+            canary.stop().await.unwrap();
+            sleep(SETTLING).await;
+            assert_stay(&client, &with_cron(old)).await;
+            assert!(ledger.lock().ticks.values().all(|it| it.len() == 1), "{old:?} to {new:?}");
+        });
+    }
+}
+
+#[test]
+fn a_moved_schedule_sends_each_tick_once_and_keeps_its_pause() {
+    run(async |client| {
+        let ledger = Ledger::default();
+        let mut workers = Vec::new();
+        for round in 0..20 {
+            workers.push(ledger.start(&client, app(&[["tick@a", "tick@b"][round % 2]])));
+            sleep(1_050 * MILLI).await;
+        }
+        let ticks = ledger.lock().ticks.clone();
+        assert!(ticks.len() >= 20 && ticks.values().all(|it| it.len() == 1), "{ticks:?}");
+        client.queue("b").schedule("task.tick").pause().await.unwrap();
+        workers.push(ledger.start(&client, app(&["tick@a"])));
+        sleep(SECOND).await;
+        assert!(client.queue("a").schedule("task.tick").describe().await.unwrap().paused);
+    });
+}
+
+#[test]
+fn a_queue_that_the_app_has_given_up_is_cleared_once_its_workers_are_gone() {
+    run(async |client| {
+        let ledger = Ledger::default();
+        let old = ledger.start(&client, app(&["report@reports", "sound"]));
+        sleep(SECOND).await;
+        let _new = ledger.start(&client, app(&["sound"]));
+        assert_stay(&client, &["report@reports"]).await;
+        old.stop().await.unwrap();
+        sleep(SETTLING).await;
+        assert_stay(&client, &[]).await;
+        assert!(ledger.lock().log.contains("start a worker with --queues reports"));
+    });
+}
+
+#[test]
+fn other_apps_and_operators_keep_their_schedules() {
+    run(async |client| {
+        let (ledger, daily) = (Ledger::default(), ScheduleSettings::new("@daily"));
+        client.queue("q").schedule("task.own").set(daily).await.unwrap();
+        let named = |name: &str, task| App { name: name.into(), is_named: true, ..app(&[task]) };
+        let _workers = [named("a", "tick@a"), named("b", "tick@b"), app(&["other@q"])]
+            .map(|it| ledger.start(&client, it));
+        sleep(2 * SECOND).await;
+        assert_stay(&client, &["tick@a", "tick@b", "other@q", "own@q"]).await;
+    });
+}
+
+#[test]
+fn a_subscription_follows_its_task() {
+    run(async |client| {
+        let ledger = Ledger::default();
+        let version = |queue: Option<&str>, pattern: &str| {
+            let mut app = app(&["audit"]);
+            if let Some(queue) = queue.map(|it| format!("{it}.audit")) {
+                let settings = SubscriptionSettings::to_queue(&queue).matching(pattern);
+                app.tasks[0].trigger =
+                    Some((queue.clone(), Trigger::Subscription("events".into(), settings)));
+                app.queues.insert(queue.clone());
+                app.sources.push(Source { queue, dead_letter: "dead".into(), yields_to: None });
+            }
+            app
+        };
+        let mut worker = None;
+        for (queue, pattern, runs) in
+            [(Some("q"), "eu", 1), (Some("q"), "us", 1), (Some("r"), "#", 2), (None, "", 0)]
+        {
+            if let Some(old) = worker.replace(ledger.start(&client, version(queue, pattern))) {
+                old.stop().await.unwrap();
+            }
+            sleep(if queue.is_some() { SECOND } else { SETTLING }).await;
+            ledger.lock().starts.clear();
+            for subject in ["eu", "us"] {
+                let event = NewMessage::default()
+                    .subject(subject)
+                    .header("task", "chosen by the publisher");
+                client.topic("events").publish(event, Default::default()).await.unwrap();
+            }
+            sleep(SECOND).await;
+            assert_eq!(
+                ledger.lock().starts.values().flatten().count(),
+                runs,
+                "{queue:?} {pattern}"
+            );
+            let subscriptions = client.subscriptions(SubscriptionsOf::Cluster).await.unwrap();
+            assert_eq!(subscriptions.len(), usize::from(queue.is_some()));
+        }
+    });
+}
+
+#[test]
+fn a_worker_restores_its_limits_and_leaves_an_operators_alone() {
+    run(async |client| {
+        let (ledger, queue) = (Ledger::default(), client.queue("q"));
+        let limits = async || {
+            sleep(4 * SECOND).await;
+            let retention = queue.describe().await.unwrap().settings.retention;
+            (retention.max_deliveries.unwrap(), retention.dead_letter.unwrap())
+        };
+        let with_retries = |retries| {
+            let mut app = app(&["sound"]);
+            app.tasks[0].retries = retries;
+            ledger.start(&client, app)
+        };
+        let _workers = [with_retries(9), with_retries(3)];
+        assert_eq!(limits().await, (30, "dead".into()));
+        queue.update(|it| it.retention = Default::default()).await.unwrap();
+        assert_eq!(limits().await, (30, "dead".into()));
+        queue.update(|it| it.retention.max_deliveries = Some(5)).await.unwrap();
+        let _later = with_retries(50);
+        assert_eq!(limits().await, (5, "dead".into()));
+        assert!(ledger.lock().log.contains("at most 5 time(s), although a task has 51 attempts"));
+    });
+}
