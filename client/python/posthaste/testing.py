@@ -162,7 +162,7 @@ def run_tasks(app: App, *, limit: int = 1_000) -> int:
                     raise FailedPreconditionError(
                         f"tasks are still due after {limit} calls; end the cycle, or raise limit="
                     )
-                subscriber = subscribers.get(message.queue) if message.topic else None
+                subscriber = subscribers.get(message.queue)
                 if not (name := subscriber.name if subscriber else message.headers.get(NAME_HEADER)):
                     raise Reject(f"the message is not a call of a task: it has no header `{NAME_HEADER}`")
                 follow_ups = execute(*decode_call(app, name, message), app._run_in_test or run, is_limited=False)

@@ -33,8 +33,8 @@ struct TaskArguments {
     backoff: Option<(Span, Span)>,
     time_limit: Option<Span>,
     is_async: bool,
-    /// The queue, the cron expression, its time zone and the priority.
-    schedule: Option<(String, String, String, u8)>,
+    /// The queue, the cron expression, its time zone, the priority and the time to live.
+    schedule: Option<(String, String, String, u8, Option<Span>)>,
     /// The queue, the topic, the pattern and the conditions.
     subscription: Option<(String, String, Option<String>, Vec<String>)>,
 }
@@ -147,9 +147,10 @@ fn task(it: TaskArguments) -> Result<Task, Error> {
         Error::invalid(format!("cannot {verb} the task `{name}`: {error}"))
     };
     let mut trigger = None;
-    if let Some((queue, cron, zone, priority)) = it.schedule {
+    if let Some((queue, cron, zone, priority, ttl)) = it.schedule {
         let mut settings = ScheduleSettings::new(cron).time_zone(zone).body("{}");
         settings.priority = priority;
+        settings.ttl_millis = ttl.map(|it| it.0.as_millis().try_into().unwrap_or(u64::MAX));
         // Before any schedule is removed in favour of this one.
         settings.validate(&name).map_err(|error| invalid("schedule", error.to_string()))?;
         check_cron(&settings.cron).map_err(|error| invalid("schedule", error.to_string()))?;

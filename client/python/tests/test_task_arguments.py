@@ -4,9 +4,10 @@ import asyncio
 import dataclasses
 import enum
 import sys
+import uuid
 from datetime import datetime, time, timedelta
 from decimal import Decimal
-from typing import Any
+from typing import Any, Literal
 from zoneinfo import ZoneInfo
 
 import pydantic
@@ -79,6 +80,7 @@ def annotated(app, annotation, seen):
         (tuple[int, frozenset[Size]], (1, frozenset([Size.SMALL]))),
         (int | Order | Item, Item(Size.SMALL)),
         (Order, ORDER),
+        (Size | str, "s"),
     ],
 )
 def test_an_annotation_restores_its_type(app, annotation, value):
@@ -93,6 +95,7 @@ def test_an_annotation_restores_its_type(app, annotation, value):
         (Any, Item(Size.SMALL)),
         (str, Size.SMALL),
         (Size, "xl"),
+        (Size | str, Size.SMALL),
         (Login, Login(password="secret")),
     ],
 )
@@ -100,6 +103,47 @@ def test_an_argument_that_would_change_is_refused(app, queue, annotation, value)
     with pytest.raises(TypeError, match="the argument `value`"):
         annotated(app, annotation, []).send(value)
     assert counts(queue) == (0, 0, 0)
+
+
+def test_the_unset_fields_of_a_model_stay_unset_and_generated_ones_keep_their_values(app):
+    class Patch(pydantic.BaseModel):
+        kind: Literal["patch"] = "patch"
+        id: uuid.UUID = pydantic.Field(default_factory=uuid.uuid4)
+        name: str | None = None
+        tags: list[str] = []
+        parts: "list[Patch] | dict[int, Patch]" = pydantic.Field(default_factory=list)
+
+    patch = Patch(parts={7: Patch(name=None, parts=[Patch()])})
+    patch.tags.append("added")
+    annotated(app, Patch, seen := []).send(patch)
+    assert run_tasks(app) == 1 and (arrived := seen[0][0]) == patch
+    parts = arrived, arrived.parts[7], arrived.parts[7].parts[0]
+    assert [it.model_fields_set - {"id", "kind"} for it in parts] == [{"tags", "parts"}, {"name", "parts"}, set()]
+
+
+@pytest.mark.parametrize(
+    "body, cause",
+    [
+        ({"order": "17", "prices": {}}, "field `order`: expected int, not str"),
+        ({"order": None, "prices": {}}, "field `order`: expected int, not NoneType"),
+        ({"order": 17, "prices": {"1": "abc"}}, "field `prices`: expected list, not str"),
+        ({"order": 17}, "'prices'"),
+        ([17], "expected dict, not list"),
+    ],
+)
+def test_a_published_message_of_another_shape_is_rejected_with_its_field(app, client, body, cause):
+    def audit(event):
+        seen.append(event)
+
+    kind, seen = dataclasses.make_dataclass("Paid", [("order", int), ("prices", dict[int, list[float]])]), []
+    audit.__annotations__ = {"event": kind}
+    app.task(audit, name="audit", topic="events")
+    run_tasks(app)
+    for it in ({"order": 17.0, "prices": {"1": [2, 2.5]}}, body):
+        client.topic("events").publish(it)
+    with pytest.raises(posthaste.Reject, match=cause):
+        run_tasks(app)
+    assert repr(seen) == repr([kind(17, {1: [2, 2.5]})])
 
 
 def test_a_value_that_only_newer_code_knows_is_left_to_that(app, queue):

@@ -128,8 +128,42 @@ async def audit(event: Paid):
     client.topic("events").publish("not JSON", subject="eu.paid", headers={"task": "run"})
     client.queue("jobs").send_many([call("pay", 17)])
     process.expect(re.escape("got Paid(order=17, on=datetime.date(2030, 1, 31)) eu.paid"))
-    until(lambda: counts(client.queue("jobs.audit")) == (0, 0, 0))
-    assert ["cannot decode the arguments of `audit`" in it for it in dead_letters(client.queue("jobs.dead"))] == [True]
+    until(lambda: counts(client.queue("audit.events")) == (0, 0, 0))
+    [reason] = dead_letters(client.queue("audit.events.dead"))
+    assert "cannot decode the arguments of `audit`" in reason
+
+
+def test_a_subscriber_keeps_its_backlog_when_its_queue_changes(client, worker):
+    def version(queue):
+        return f"app.task(lambda event: print('got', event), name='audit', queue='{queue}', topic='events')"
+
+    deploy(worker, version("first")).kill()
+    client.topic("events").publish("17")
+    deploy(worker, version("second"), "--queues=second").expect("got 17")
+
+
+def test_the_advice_for_the_subscription_of_an_earlier_name_works(client, worker):
+    more = "app.task(print, name='audit', queue='jobs', topic='events')"
+    deploy(worker, more).kill()
+    [advice] = worker(more=f"app._name = 'shop'\n{more}").expect(r"obsolete, run: posthaste (.*)")
+    assert command(*shlex.split(advice))[0] == 0
+    until(lambda: len(client.topic("events").subscriptions()) == 1)
+    assert "shop.audit.events" in command("topic", "show", "events")[1]
+
+
+def test_doctor_names_a_queue_that_the_app_has_left_with_calls(client, worker):
+    deploy(worker, ticking(queue="reports")).kill()
+    client.queue("reports").send_many([call("run", "print('has run')")])
+    deploy(worker, "")
+    assert schedules() == []
+    until(lambda: "queue `reports`, which their app no longer has" in command("doctor")[1])
+    deploy(worker, "", "--queues=reports").expect("has run")
+
+
+def test_ticks_expire_after_the_ttl_of_their_task(client, worker):
+    more = "app.task(lambda: None, name='tick', queue='ticks', cron='* * * * * *', ttl=1)"
+    deploy(worker, more).kill()
+    until(lambda: client.queue("ticks").describe()["expired_total"] >= 2)
 
 
 def test_the_command_line_points_the_way(queue):

@@ -87,6 +87,32 @@ def test_an_async_call_that_fails_makes_no_dead_letters_of_those_beside_it(clien
     assert reason in found
 
 
+@pytest.mark.parametrize(
+    "culprit, sound",
+    [
+        ("asyncio.gather(block(1.5))", "asyncio.sleep(0.5)"),
+        ("asyncio.gather(*(asyncio.to_thread(time.sleep, 2) for _ in range(32)))", "asyncio.to_thread(str)"),
+    ],
+)
+def test_a_call_is_not_blamed_for_the_time_that_another_has_taken(queue, worker, culprit, sound):
+    more = DEFAULTS + "async def block(seconds): time.sleep(seconds)"
+    queue.send_many([call("wait", culprit, 0.1), *[call("brief", sound, 0.2)] * 3])
+    process = worker("--processes=1", more=more)
+    until(lambda: counts(queue) == (0, 0, 0))
+    assert queue.describe()["dead_lettered_total"] == 0 and "used up its time" in process.output()
+    assert ("`wait` has blocked" in process.output()) == ("block" in culprit)
+
+
+def test_a_timeout_within_a_task_does_not_end_the_threads_of_others(queue, worker):
+    slow = "print('slow starts') or asyncio.to_thread(time.sleep, 3)"
+    queue.send_many(
+        [call("wait", slow), call("wait", "asyncio.wait_for(asyncio.sleep(9), 0.1)"), call("brief", "asyncio.sleep(9)")]
+    )
+    process = worker("--processes=1", "--grace=0.1", more=DEFAULTS)
+    until(lambda: counts(queue) == (0, 0, 0))
+    assert process.output().count("slow starts\n") == 1
+
+
 def test_a_thread_does_not_outlive_the_time_limit_of_its_call_for_long(queue, worker):
     queue.send_many([call("brief", "print('pid', os.getpid(), '.') or asyncio.to_thread(time.sleep, 600)")])
     [pid] = worker(more=DEFAULTS).expect(r"pid (\d+) ")

@@ -212,7 +212,10 @@ impl Admission {
     /// `None` if the kind may take from the reserve.
     fn protect_reserve(&mut self, now: Duration, name: &Arc<str>) -> Option<Decision> {
         let kind = &self.kinds[name];
-        let oldest = now.saturating_sub(kind.running.first()?.0);
+        let Some((oldest, _)) = kind.running.first() else {
+            return self.would_fill_slots(now, kind).then_some(Decision::Refuse);
+        };
+        let oldest = now.saturating_sub(*oldest);
         let is_proven = kind.longest_success.is_some_and(|it| oldest <= 2 * it + PATIENCE);
         if is_proven || !self.expects_several && self.kinds.len() == 1 {
             return None;
@@ -224,6 +227,17 @@ impl Admission {
             || self.kinds.iter().any(|(other, it)| other != name && it.is_active(now));
         let since = *self.kind_mut(name).wants_reserve_since.get_or_insert(now);
         (is_wanted || now < since + LOOKAHEAD).then_some(Decision::Refuse)
+    }
+
+    /// Whether a kind whose failures take long would join another long job, while a sound kind needs a slot.
+    fn would_fill_slots(&self, now: Duration, kind: &Kind) -> bool {
+        let is_long = |it: &Kind| it.running.first().is_some_and(|it| now >= it.0 + COSTLY);
+        let is_sound = |it: &Kind| it.longest_success.is_some() && it.is_active(now);
+        kind.streak.probes.is_some()
+            && kind.streak.cost >= COSTLY
+            && kind.activity.is_some_and(|(_, last)| now < last + ACTIVITY_MAX)
+            && self.kinds.values().any(is_long)
+            && self.kinds.values().any(|it| is_sound(it) && !is_long(it))
     }
 
     fn key(&mut self, now: Duration, name: &str) -> Arc<str> {
@@ -338,6 +352,23 @@ mod tests {
         assert!(!starts(&mut all, 2_900, last) && starts(&mut all, 3_000, last));
         all.end(4_000 * MILLI, first, Ending::Succeeded);
         assert!(starts(&mut all, 5_000, retry("b")) && starts(&mut all, 5_000, last));
+    }
+
+    #[test]
+    fn a_kind_that_has_hung_does_not_take_the_last_slot_beside_one_that_hangs() {
+        let (mut all, last) =
+            (Admission::new(true), Candidate { needs_reserve: true, ..retry("a") });
+        for id in [1, 2].map(|it| MessageId([it; 16])) {
+            let ticket = all.start(Duration::ZERO, "a");
+            all.end(COSTLY, ticket, Ending::Failed { id, backoff_max: None, penalty: MILLI });
+        }
+        let _hanging = all.start(COSTLY, "b");
+        let started = (2..70).find(|second| {
+            let ticket = all.start(*second * COSTLY, "sound");
+            all.end(*second * COSTLY, ticket, Ending::Succeeded);
+            starts(&mut all, second * 1_000, last)
+        });
+        assert_eq!(started, Some(60));
     }
 
     #[test]

@@ -274,6 +274,7 @@ impl<'a> Intake<'a> {
             return false;
         }
         let last_attempt = self.isolation.last_attempt(self.queue).await.unwrap_or(u32::MAX);
+        let last_attempt = last_attempt.max(self.options.isolated_attempt_min);
         let (last, earlier): (Vec<_>, Vec<_>) =
             self.redelivered.drain(..).partition(|it| it.delivery.attempt >= last_attempt);
         let mut last = last.into_iter();

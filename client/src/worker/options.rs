@@ -37,6 +37,8 @@ pub struct WorkOptions {
     pub(super) ends_when_empty: bool,
     /// Whether a job may have to wait for others. Not for a stream, whose reader may hold several before it settles one.
     pub(super) runs_jobs_apart: bool,
+    /// The intake does not pause for a last delivery below this attempt.
+    pub(super) isolated_attempt_min: u32,
     /// False if the reader of the stream applies the rules of admission itself.
     pub(super) is_throttled: bool,
     pub(super) deferrals: Arc<DeferralSupport>,
@@ -56,6 +58,7 @@ impl Default for WorkOptions {
             grace: GRACE_DEFAULT,
             ends_when_empty: false,
             runs_jobs_apart: false,
+            isolated_attempt_min: 0,
             is_throttled: true,
             deferrals: Arc::default(),
             is_drained: None,

@@ -53,6 +53,8 @@ class TaskOptions(TypedDict, total=False):
     time_limit: Duration | None
     soft_time_limit: Duration | None
     priority: int
+    ttl: Duration | None
+    """A call or tick that has waited this long expires."""
     cron: str | None
     tz: str
     topic: str | None
@@ -126,25 +128,30 @@ class App:
         call = TaskCall(running_call.get().name, topic, (body,), {}, dict(options.get("headers") or {}), topic=topic)
         with within(self._send_hooks, call), _refusing_follow_up():
             if not isinstance(body, str | bytes | bytearray | memoryview):
-                body = json.dumps(flatten(body), default=_as_text, separators=(",", ":"), allow_nan=False)
+                body = json.dumps(
+                    flatten(body, is_complete=True), default=_as_text, separators=(",", ":"), allow_nan=False
+                )
             _add(follow_ups, (topic, True, new_message("publish_follow_up", body, options | {"headers": call.headers})))
 
     def _follow_ups_of_current(self, method: str, target: str) -> list[Output]:
         current = running_call.get(None)
         if not current or current._follow_ups is None:
             other = "send" if method == "follow_up" else "publish"
-            raise FailedPreconditionError(f"{method}() works only while a worker runs a task; elsewhere, use {other}()")
+            raise FailedPreconditionError(
+                f"{method}() works only while a worker runs a task, and in that task's thread or context; elsewhere, "
+                f"use {other}()"
+            )
         if current.name not in self._tasks:
             with _refusing_follow_up():
                 raise FailedPreconditionError(f"`{target}` is of another app than `{current.name}`; use send()")
         return current._follow_ups
 
     def _sources(self, queues: Collection[str]) -> dict[str, str]:
-        """These queues and those that belong to them, each with the one to which it belongs."""
+        """These queues and those that come with them, each with the one whose dead-letter queue it shares."""
         sources = {it: it for it in queues}
         for task in self._tasks.values():
             if task._topic and task.queue in sources:
-                sources[task._subscriber_queue] = task.queue
+                sources[task._subscriber_queue] = task._subscriber_queue
         if self._has_low_priorities:
             for queue in queues:
                 queue = queue.removesuffix(LOW_PRIORITY_SUFFIX)
@@ -169,9 +176,11 @@ class Task(Generic[P, R]):
         self._time_limit = time_limit_seconds(options.get("time_limit", "10m"))
         self._soft_time_limit = time_limit_seconds(options.get("soft_time_limit"))
         self._topic, self._match, self._where = options.get("topic"), options.get("match"), options.get("where", ())
-        self._subscriber_queue = f"{self.queue}.{self.name}"
+        self._subscriber_queue = ".".join(filter(None, [app._name, self.name, "events"]))
         self._cron, self._tz = options.get("cron"), str(options.get("tz", "UTC"))
         self._options: SendOptions = {"priority": options.get("priority", 0)}
+        if (ttl := options.get("ttl")) is not None:
+            self._options["ttl"] = ttl
         self._validate()
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
@@ -231,6 +240,8 @@ class Task(Generic[P, R]):
             raise InvalidArgumentError("match and where select the messages of a topic; add topic=")
         if self._topic and self._cron:
             raise InvalidArgumentError("give topic= or cron=, not both")
+        if self._topic and "ttl" in self._options:
+            raise InvalidArgumentError("a task with topic= takes no ttl=; give one to the published messages")
         new_message("task", b"", self._options)
         if self._topic:
             self._check_arguments((None,), {}, "its topic, whose message is its only argument")

@@ -24,6 +24,8 @@ _FROM_TEXT: dict[object, Callable[[str], object]] = {
     UUID: UUID,
     Decimal: Decimal,
 }
+_JSON_TYPES: dict[type, type] = {it: it for it in (bool, int, float, str, dict, list)}
+_JSON_TYPES |= dict.fromkeys((tuple, set, frozenset), list)
 
 Arguments = tuple[Sequence[Any], dict[str, Any]]
 
@@ -51,8 +53,9 @@ class Parameters:
             # Plain data may arrive as the type that it describes.
             if not codec.is_encodable(value) and not _is_same(value, arrived):
                 raise TypeError(
-                    f"the argument `{name}` of type {type(value).__name__} would not arrive as it is; annotate the "
-                    "parameter with its exact type, and keep its data in plain fields"
+                    f"the argument `{name}` of type {type(value).__name__} would not arrive as it is; annotations "
+                    "restore only the exact type of an enum, a dataclass, a set or a Pydantic model with plain fields, "
+                    "also within a list, a tuple, a dict or an unambiguous union"
                 )
             return plain
 
@@ -104,28 +107,44 @@ class Parameters:
         return [one(name, it) for name, it in zip(positions, args)], changed
 
 
-def flatten(value: Any, leaf: Callable[[Any], object] = lambda it: it) -> object:
-    """The value in the types of `codec`. `leaf` converts any other type."""
-    if isinstance(value, Enum):
-        return flatten(value.value, leaf)
-    if isinstance(value, dict):
-        return {flatten(key, leaf): flatten(it, leaf) for key, it in value.items()}
-    if isinstance(value, list | set | frozenset):
-        return [flatten(it, leaf) for it in value]
-    if isinstance(value, tuple):
-        return tuple(flatten(it, leaf) for it in value)
-    if type(value) in codec.TYPES:
+def flatten(value: Any, leaf: Callable[[Any], object] = lambda it: it, *, is_complete: bool = False) -> object:
+    """The value in the types of `codec`. `leaf` converts any other type. Unset fields stay unset, unless complete."""
+    if type(value) in codec.TYPES and not isinstance(value, dict | list | tuple):
         return value
+    each = functools.partial(flatten, leaf=leaf, is_complete=is_complete)
+    if isinstance(value, Enum):
+        return each(value.value)
+    if isinstance(value, dict):
+        return {each(key): each(it) for key, it in value.items()}
+    if isinstance(value, list | set | frozenset):
+        return list(map(each, value))
+    if isinstance(value, tuple):
+        return tuple(map(each, value))
     if _is_model(type(value)):
-        return flatten(
-            value.model_dump(by_alias=True, round_trip=True), sys.modules["pydantic_core"].to_jsonable_python
-        )
+        fields = value.model_dump(by_alias=True, round_trip=True, exclude=None if is_complete else _unset(value))
+        return flatten(fields, sys.modules["pydantic_core"].to_jsonable_python)
     if dataclasses.is_dataclass(type(value)):
-        return {it.name: flatten(getattr(value, it.name), leaf) for it in dataclasses.fields(value) if it.init}
+        return {it.name: each(getattr(value, it.name)) for it in dataclasses.fields(value) if it.init}
     for base, exact in ((str, str.__str__), (int, int), (float, float)):
         if isinstance(value, base):
             return typing.cast(Callable[[Any], object], exact)(value)
     return leaf(value)
+
+
+def _unset(value: Any) -> dict[Any, Any]:
+    """The fields that the receiver will fill in with the same values, as `exclude` takes them. A tag is not one."""
+    if not _is_model(type(value)):
+        parts = value.items() if isinstance(value, dict) else enumerate(value if type(value) in (list, tuple) else ())
+        return {key: inner for key, it in parts if (inner := _unset(it))}
+    if value.__pydantic_root_model__:
+        return _unset(value.root)
+    fields, found = type(value).model_fields, _unset(dict(value))
+    for name in fields.keys() - value.model_fields_set:
+        field = fields[name]
+        default = field.default_factory() if field.default_factory in (list, dict, set) else field.default
+        if typing.get_origin(field.annotation) is not typing.Literal and _is_same(getattr(value, name), default):
+            found[name] = True
+    return found
 
 
 def _is_model(kind: object) -> bool:
@@ -188,7 +207,8 @@ def _restore_argument(name: str, annotation: object, value: object, is_foreign: 
 def _restore(annotation: object, value: Any, is_foreign: bool) -> object:
     kind, arguments = _parts(annotation)
     if kind in (typing.Union, types.UnionType):
-        return None if value is None else _restore_member(arguments, value, is_foreign)
+        is_plain = value is None or type(value) in arguments and not is_foreign
+        return value if is_plain else _restore_member(arguments, value, is_foreign)
     if not isinstance(kind, type):
         return value
     if issubclass(kind, Enum):
@@ -197,12 +217,19 @@ def _restore(annotation: object, value: Any, is_foreign: bool) -> object:
         return typing.cast(Any, kind).model_validate(value, strict=False)
     if dataclasses.is_dataclass(kind):
         fields = _field_annotations(kind)
+        _expect(dict, value)
         known = ((name, it) for name, it in value.items() if name in fields or not is_foreign)
-        return kind(**{name: _restore(fields[name], it, is_foreign) for name, it in known})
+        return kind(**{name: _restore_field(name, fields[name], it, is_foreign) for name, it in known})
     if is_foreign and kind in _FROM_TEXT:
         return _FROM_TEXT[kind](str(value))
+    if is_foreign and kind is int and type(value) is float and value.is_integer():
+        return int(value)
+    if is_foreign and kind in _JSON_TYPES and (kind, type(value)) != (float, int):
+        _expect(_JSON_TYPES[kind], value)
     if isinstance(value, dict) and issubclass(kind, Mapping) and len(arguments) == 2:
         keys, values = arguments
+        if is_foreign and keys is int:
+            value = {int(key): it for key, it in value.items()}
         return {_restore(keys, key, is_foreign): _restore(values, it, is_foreign) for key, it in value.items()}
     if isinstance(value, list | tuple) and issubclass(kind, Iterable):
         is_fixed = kind is tuple and arguments and ... not in arguments
@@ -210,6 +237,18 @@ def _restore(annotation: object, value: Any, is_foreign: bool) -> object:
         items = (_restore(member, it, is_foreign) for member, it in zip(each, value, strict=True))
         return (kind if kind in (set, frozenset, tuple) else type(value))(items)
     return value
+
+
+def _restore_field(name: str, annotation: object, value: object, is_foreign: bool) -> object:
+    try:
+        return _restore(annotation, value, is_foreign)
+    except Exception as error:
+        raise ValueError(f"field `{name}`: {error}") from error
+
+
+def _expect(kind: type, value: object) -> None:
+    if type(value) is not kind:
+        raise TypeError(f"expected {kind.__name__}, not {type(value).__name__}")
 
 
 def _restore_member(members: Sequence[object], value: object, is_foreign: bool) -> object:
@@ -222,6 +261,7 @@ def _restore_member(members: Sequence[object], value: object, is_foreign: bool) 
             if (
                 not isinstance(kind, type)
                 or kind is Any
+                or (kind, type(restored)) == (float, int)
                 or isinstance(restored, dict if typing.is_typeddict(kind) else kind)
             ):
                 return restored

@@ -30,12 +30,14 @@ def main(path: str, supervisor: str, socket: str, notes: str) -> None:
     app = load_app(path)
     channel.note_stacks()
     with contextlib.closing(asyncio.Runner()) as runner:
+        shared = None
         channel.say_alive()
         while request := channel.take_frame():
             if request.loss:
                 _report_loss(app, request, *request.loss)
             elif request.is_async:
-                SharedLoop(app, channel, runner.get_loop()).run(request)
+                shared = shared or SharedLoop(app, channel, runner.get_loop())
+                shared.run(request)
             elif not request.is_cancellation:
                 _run(app, request, channel, runner)
 

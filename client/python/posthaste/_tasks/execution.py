@@ -20,6 +20,9 @@ from .call import Output, TaskCall, running_call, within
 
 Runner: TypeAlias = Callable[[Coroutine[Any, Any, None]], object]
 
+EXCEEDED_SECONDS = "_posthaste_exceeded_seconds"
+"""The time limit, on the exception that its end has caused."""
+
 
 class UnknownTaskError(LookupError):
     """Only another version of the application can run the call."""
@@ -51,7 +54,7 @@ class Delivery(Protocol):
 def decode_call(app: App, name: str, message: Delivery) -> tuple[Task[..., Any], TaskCall]:
     if not (task := app._tasks.get(name)):
         raise UnknownTaskError.named(name)
-    is_event = bool(task._topic and message.topic and message.queue.endswith(f".{name}"))
+    is_event = bool(task._topic) and message.queue == task._subscriber_queue
     try:
         args, kwargs = _decode_event(task, message.body) if is_event else _decode_arguments(message.body)
     except ZoneInfoNotFoundError as error:
@@ -66,6 +69,8 @@ def decode_call(app: App, name: str, message: Delivery) -> tuple[Task[..., Any],
         if task._parameters:
             args, kwargs = task._parameters.restore(args, kwargs, is_foreign=is_event)
     except TypeError as error:
+        if is_event:
+            raise Reject(f"the task `{name}` does not match this message: {error}: {error.__cause__}") from None
         raise UnknownTaskError(f"the task `{name}` does not match these arguments: {error}") from error.__cause__
     details = message.headers, message.id, message.attempt, message.topic, message.subject
     return task, TaskCall(name, message.queue, args, kwargs, *details)
@@ -154,6 +159,7 @@ def _exceeded(
     """The traceback of the cancellation behind `timeout` shows where the task was waiting."""
     cancellation = timeout and timeout.__context__
     error = kind(f"the task `{task.name}` exceeded its {limit} of {seconds:g}s")
+    setattr(error, EXCEEDED_SECONDS, seconds)
     return error.with_traceback(cancellation.__traceback__ if cancellation else None)
 
 

@@ -1,27 +1,24 @@
 """Runs async calls side by side, for as long as the process has any."""
 
 import asyncio
-import concurrent.futures.thread
 import contextlib
 import contextvars
-import sys
-import time
-import traceback
-import types
-from collections.abc import Coroutine, Generator
-from typing import Any
+import logging
 
 from .._native import Request
 from .app import App
+from .attribution import Account, Attribution
 from .call import Output
-from .channel import LAST_STARTED, RUNNING, Channel
-from .execution import decode_call, execute_async
+from .channel import LAST_STARTED, Channel
+from .execution import EXCEEDED_SECONDS, decode_call, execute_async
+
+log = logging.getLogger("posthaste")
 
 _HEARTBEAT_SECONDS = 0.25
-# A call that runs for this long without an `await` blocks the others.
-_STEP_SECONDS_MAX = 0.2
-# A thread that outlasts a cancelled call by this long is taken for that call's.
+# A thread that outlasts its cancelled call by this long may hang.
 _THREAD_SECONDS_MAX = 0.5
+# A call is not to blame for exceeding a time limit if other calls have taken this much of it.
+_LOST_SHARE_MIN = 0.25
 
 
 class SharedLoop:
@@ -29,6 +26,7 @@ class SharedLoop:
         self._app, self._channel, self._loop = app, channel, loop
         self._calls: dict[int, _Call] = {}
         self._context = contextvars.copy_context()
+        self._attribution = Attribution(loop, channel.notes)
 
     def run(self, first: Request) -> None:
         """Returns after the last call has ended."""
@@ -58,79 +56,47 @@ class SharedLoop:
         self._heartbeat = self._loop.call_later(_HEARTBEAT_SECONDS, self._beat)
 
     def _start(self, request: Request) -> None:
-        call = self._calls[request.number] = _Call(request.number, self._channel.notes)
-        call.task = self._loop.create_task(self._run(request, call), context=self._context.copy())
+        context = self._context.copy()
+        call = self._calls[request.number] = _Call(self._attribution.open(request.number, context))
+        call.task = self._loop.create_task(self._run(request, call), context=context)
 
     async def _run(self, request: Request, call: "_Call") -> None:
-        result: list[Output] | BaseException | None = None
-        try:
-            result = None if call.is_cancelled else await call.watch(self._execute(request))
-        except BaseException as error:  # noqa: BLE001 - reported
-            result = error
-        is_cut_short = call.is_cancelled or isinstance(result, BaseException) and call.was_interrupted
-        spoils_process = is_cut_short and await _has_lasting_thread()
+        result = None if call.is_cancelled else await self._execute(request, call)
+        account, limit = call.account, getattr(result, EXCEEDED_SECONDS, None)
+        if limit and account.lost_seconds >= _LOST_SHARE_MIN * limit:
+            log.warning("call %s of %s is requeued: other calls have used up its time", request.id, request.task)
+            result = None
+        # A cancellation does not end the function that a call has given to a thread.
+        is_cut_short = bool(limit) or call.is_cancelled
+        if is_cut_short and account.threads:
+            await asyncio.sleep(_THREAD_SECONDS_MAX)
+        self._attribution.close(account)
         del self._calls[request.number]
         if not self._calls:
             # The answer lets the supervisor send a blocking call.
             self._loop.remove_reader(self._channel.socket)
             self._loop.stop()
-        result = None if call.is_cancelled else result
-        self._channel.finish(request, result, has_blocked=call.has_blocked, spoils_process=spoils_process)
+        result, spoils_process = None if call.is_cancelled else result, is_cut_short and bool(account.threads)
+        self._channel.finish(request, result, has_blocked=account.has_blocked, spoils_process=spoils_process)
 
-    async def _execute(self, request: Request) -> list[Output]:
-        self._channel.notes[LAST_STARTED] = request.number
-        return await execute_async(*decode_call(self._app, request.task, request))
+    async def _execute(self, request: Request, call: "_Call") -> list[Output] | BaseException:
+        self._channel.notes[LAST_STARTED], call.is_running = request.number, True
+        try:
+            return await execute_async(*decode_call(self._app, request.task, request))
+        except BaseException as error:  # noqa: BLE001 - reported
+            return error
+        finally:
+            call.is_running = False
 
 
 class _Call:
     task: asyncio.Task[None]
 
-    def __init__(self, number: int, notes: memoryview) -> None:
-        self._number, self._notes, self._is_running = number, notes, False
-        self.is_cancelled = self.was_interrupted = self.has_blocked = False
+    def __init__(self, account: Account) -> None:
+        self.account = account
+        self.is_running = self.is_cancelled = False
 
     def cancel(self) -> None:
         self.is_cancelled = True
-        if self._is_running:
+        if self.is_running:
             self.task.cancel()
-
-    @types.coroutine
-    def watch(self, work: Coroutine[Any, Any, list[Output]]) -> Generator[Any, Any, list[Output]]:
-        """Awaits `work`, and notes when its code runs, so that a crash or a blocked loop can be blamed on it."""
-        resume: Any = work.send
-        value: object = None
-        self._is_running = True
-        try:
-            while True:
-                self._notes[RUNNING], began = self._number, time.monotonic()
-                try:
-                    awaited = resume(value)
-                except StopIteration as end:
-                    return end.value  # type: ignore[no-any-return]
-                finally:
-                    self._notes[RUNNING] = 0
-                    self.has_blocked |= time.monotonic() - began > _STEP_SECONDS_MAX
-                try:
-                    resume, value = work.send, (yield awaited)
-                except BaseException as error:  # noqa: BLE001 - passed on
-                    resume, value = work.throw, error
-                    self.was_interrupted |= isinstance(error, asyncio.CancelledError)
-        finally:
-            self._is_running = False
-
-
-async def _has_lasting_thread() -> bool:
-    """A cancellation does not end the function that a call has given to an executor."""
-    if not (busy := _executor_frames()):
-        return False
-    await asyncio.sleep(_THREAD_SECONDS_MAX)
-    return bool(busy & _executor_frames())
-
-
-def _executor_frames() -> set[types.FrameType]:
-    frames = (frame for top in sys._current_frames().values() for frame, _ in traceback.walk_stack(top))
-    return {
-        it
-        for it in frames
-        if it.f_code.co_name == "run" and it.f_code.co_filename == concurrent.futures.thread.__file__
-    }

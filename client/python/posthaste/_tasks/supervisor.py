@@ -83,7 +83,7 @@ class Supervisor:
         }
 
     def _describe_task(self, task: Task[..., Any]) -> dict[str, Any]:
-        schedule = task.queue, task._cron, task._tz, task._options["priority"]
+        schedule = task.queue, task._cron, task._tz, task._options["priority"], task._options.get("ttl")
         subscription = task._subscriber_queue, task._topic, task._match, list(task._where)
         return {
             "name": task.name,

@@ -41,7 +41,7 @@ pub struct Task {
 pub enum Trigger {
     /// The ticks of a schedule.
     Schedule(ScheduleSettings),
-    /// The messages of the named topic. Its queue's name ends in a dot and the task's name.
+    /// The messages of the named topic. Its queue is the task's alone, and has a name that ends in `.events`.
     Subscription(String, SubscriptionSettings),
 }
 
@@ -76,15 +76,17 @@ pub struct PoolOptions {
 }
 
 impl App {
-    /// The task that gets the copies which topics put into this queue, or did before the task moved.
-    pub(super) fn subscriber_of(&self, queue: &str) -> Option<&Task> {
-        let all = self
-            .tasks
-            .iter()
-            .filter(|it| matches!(it.trigger, Some((_, Trigger::Subscription(..)))));
-        let named =
-            all.filter(|it| queue.strip_suffix(&it.name).is_some_and(|it| it.ends_with('.')));
-        named.max_by_key(|it| it.name.len())
+    /// The task that gets all messages of this queue. If the app no longer has that, the queue's name stands for it.
+    pub(super) fn subscriber_of<'a>(&'a self, queue: &'a str) -> Option<&'a str> {
+        let is_own = |task: &&Task| matches!(&task.trigger, Some((own, Trigger::Subscription(..))) if own == queue);
+        let task = self.tasks.iter().find(is_own).map(|it| &*it.name);
+        let is_former = queue.ends_with(".events") && !self.queues.contains(queue);
+        task.or(is_former.then_some(queue))
+    }
+
+    /// The most attempts of any task.
+    pub(super) fn attempts_max(&self) -> u32 {
+        self.tasks.iter().map(|it| it.retries).max().unwrap_or(0) + 1
     }
 
     pub(super) fn serves(&self, queue: &str) -> bool {

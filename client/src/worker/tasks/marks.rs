@@ -35,6 +35,8 @@ pub(super) struct Claim {
     /// Another version asks whether this one still runs.
     pub(super) is_challenged: bool,
     pub(super) answers: u64,
+    /// Only an earlier version of the app had this queue.
+    pub(super) is_former: bool,
 }
 
 impl Claim {
@@ -118,10 +120,21 @@ pub(super) fn set_limits(settings: &mut QueueSettings, deliveries: u32, dead_let
     }
 }
 
-/// Whether the workers of an app have claimed the queue.
+/// Whether the workers of an app have claimed the queue, and the app still has it.
 #[must_use]
 pub fn is_claimed(settings: &QueueSettings) -> bool {
-    settings.attributes.keys().any(|it| it.starts_with(CLAIM_PREFIX))
+    claims(settings).any(|it| !it.is_former)
+}
+
+/// Whether the queue was an app's, whose latest version no longer has it.
+#[must_use]
+pub fn is_former(settings: &QueueSettings) -> bool {
+    claims(settings).next().is_some() && !is_claimed(settings)
+}
+
+fn claims(settings: &QueueSettings) -> impl Iterator<Item = Claim> {
+    let names = settings.attributes.keys().filter(|it| it.starts_with(CLAIM_PREFIX));
+    names.filter_map(|it| read(settings, it))
 }
 
 /// Why calls in the queue wait for another version of their app.

@@ -3,7 +3,8 @@
 //!
 //! The version that started last owns the queues that it serves, and records that in a [`Claim`] on each. A worker of
 //! another version changes nothing there, and *challenges* the claim. If no worker answers for a few rounds, the
-//! challenger takes over, as after a rollback. A queue that only an earlier version had is cleared in the same way.
+//! challenger takes over, as after a rollback. The owner also holds the *former* queues, which only the version that it
+//! replaced had, until they are empty and no worker challenges it there.
 
 use super::app::{App, Task, Trigger};
 use super::marks::{self, APP_HEADER, Claim, SCHEDULE_PREFIX, SUBSCRIBER_APP, SUBSCRIBER_TASK};
@@ -14,6 +15,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// A worker answers within two of its rounds.
 const UNANSWERED_ROUNDS_MAX: u32 = 4;
+/// A worker that serves a queue challenges its claim in every round.
+const QUIET_ROUNDS_MIN: u32 = 10;
 /// A claim names no more queues than this, since attributes are bounded.
 const LINKED_QUEUES_MAX: usize = 128;
 
@@ -116,8 +119,10 @@ pub(super) struct Owner<'a> {
     /// The queues whose claims, and whose limits, the worker may not change.
     pub(super) unclaimable: BTreeSet<String>,
     pub(super) unlimitable: BTreeSet<String>,
-    /// For each challenged claim: its generation and answers, and for how many rounds they have stayed the same.
-    challenges: BTreeMap<String, ((u64, u64), u32)>,
+    /// The former queues that it holds.
+    pub(super) former: BTreeSet<String>,
+    /// The claims of the last round, and for how many rounds each has stayed the same.
+    seen: BTreeMap<String, (Claim, u32)>,
 }
 
 impl<'a> Owner<'a> {
@@ -125,13 +130,13 @@ impl<'a> Owner<'a> {
         let wanted = BTreeMap::from_iter(app.tasks.iter().map(|it| (&*it.name, marked(app, it))));
         let declared = (Vec::from_iter(wanted.values().flatten()), &app.queues);
         let version = xxh3_64(format!("{declared:?}").as_bytes());
-        let (unclaimable, unlimitable, challenges) = Default::default();
-        Self { app, version, wanted, is_starting: true, unclaimable, unlimitable, challenges }
+        let (unclaimable, unlimitable, former, seen) = Default::default();
+        Self { app, version, wanted, is_starting: true, unclaimable, unlimitable, former, seen }
     }
 
     /// The delivery limit of the app's queues. Any task can be sent to any of them.
     pub(super) fn deliveries(&self) -> u32 {
-        self.app.tasks.iter().map(|it| it.retries).max().unwrap_or(0) + 1 + SPARE_DELIVERIES
+        self.app.attempts_max() + SPARE_DELIVERIES
     }
 
     /// The queues that claims on the served ones name.
@@ -157,9 +162,12 @@ impl<'a> Owner<'a> {
         former.retain(|it| !served.contains(it) && !self.app.queues.contains(it));
         let relevant = served.iter().chain(&former).chain(known.map(|it| &it.queue));
         let claims = relevant.filter_map(|it| Some((it.clone(), self.claim(survey, it)?)));
+        let claims = BTreeMap::from_iter(claims);
+        self.note_unchanged(&claims);
         let (mine, rivals): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            claims.partition(|(_, it)| it.version == self.version);
-        let abandoned = self.count_unanswered(&rivals);
+            claims.into_iter().partition(|(_, it)| it.version == self.version);
+        let mut abandoned = BTreeSet::from_iter(rivals.keys().cloned());
+        abandoned.retain(|it| rivals[it].is_challenged && self.seen[it].1 >= UNANSWERED_ROUNDS_MAX);
 
         let is_moving = |it: &Found| self.wanted_here(&it.task).is_some();
         let mut obstacles =
@@ -176,25 +184,46 @@ impl<'a> Owner<'a> {
             generation = rivals.values().map(|it| it.generation + 1).fold(generation, u64::max);
         }
         // A former queue that a later worker has claimed is that one's.
-        former.retain(|it| rivals.get(it).is_some_and(|claim| !outranks(claim, generation)));
+        former.retain(|it| {
+            rivals.get(it).map_or(mine.contains_key(it), |claim| !outranks(claim, generation))
+        });
         let is_superseded = !takes_over && served.iter().any(|it| rivals.contains_key(it));
         let mut owned = served.clone();
         owned.retain(|it| takes_over || mine.contains_key(it) || !is_superseded);
         owned.retain(|it| self.is_starting || !self.unclaimable.contains(it));
-        let cleared =
-            BTreeSet::from_iter(former.intersection(&abandoned).filter(|_| !owned.is_empty()));
+        let replaced = served.iter().filter(|_| takes_over).filter_map(|it| rivals.get(it));
+        let replaced = BTreeSet::from_iter(replaced.map(|it| it.version));
+        let mut held = former.clone();
+        held.retain(|it| {
+            rivals.get(it).is_none_or(|claim| {
+                replaced.contains(&claim.version) || abandoned.contains(it) && !owned.is_empty()
+            })
+        });
 
         let with_triggers = self.wanted.values().flatten().map(|it| &it.queue);
         let links =
             former.iter().chain(with_triggers).chain(&self.app.queues).take(LINKED_QUEUES_MAX);
         let queues = BTreeSet::from_iter(links.cloned());
-        for queue in owned.iter().filter(|it| !self.unclaimable.contains(*it)) {
-            let old = self.claim(survey, queue);
-            let answers = old.as_ref().map_or(0, |it| it.answers + u64::from(it.is_challenged));
-            let (version, queues) = (self.version, queues.clone());
-            let new = Some(Claim { generation, version, queues, is_challenged: false, answers });
+        // The former queues come first, since only the old claims on the others tell whose they were.
+        for queue in held.iter().chain(&owned).filter(|it| !self.unclaimable.contains(*it)) {
+            let (old, is_former) = (self.claim(survey, queue), held.contains(queue));
+            let mut new = Some(Claim {
+                generation,
+                version: self.version,
+                queues: if is_former { BTreeSet::new() } else { queues.clone() },
+                is_challenged: false,
+                answers: old.as_ref().map_or(0, |it| it.answers + u64::from(it.is_challenged)),
+                is_former,
+            });
+            if is_former && old == new && self.seen[queue].1 >= QUIET_ROUNDS_MIN {
+                match leftover_warning(&survey.queues[queue]) {
+                    Some(text) => steps.push(Step::Warn(text)),
+                    None => new = None,
+                }
+            }
             steps.extend((old != new).then(|| Step::Claim { queue: queue.clone(), old, new }));
         }
+        owned.extend(held.iter().cloned());
         for (queue, claim) in &rivals {
             if !owned.contains(queue) && !claim.is_challenged && !self.unclaimable.contains(queue) {
                 let new = Some(Claim { is_challenged: true, ..claim.clone() });
@@ -231,20 +260,24 @@ impl<'a> Owner<'a> {
             }
         }
         for &found in own.iter().filter(|it| !self.wanted.contains_key(&*it.task)) {
-            let is_mine = owned.contains(&found.queue) || cleared.contains(&found.queue);
-            steps.extend(is_mine.then(|| match found.app {
-                Some(_) => Step::Replace { old: vec![found.clone()], new: None },
-                None => Step::Warn(obsolete_warning(found)),
-            }));
+            let is_strange = !self.app.queues.contains(&found.queue)
+                && !served.contains(&found.queue)
+                && !former.contains(&found.queue);
+            match (owned.contains(&found.queue), &found.app) {
+                (true, Some(_)) => {
+                    steps.push(Step::Replace { old: vec![found.clone()], new: None })
+                }
+                (true, None) => steps.push(Step::Warn(obsolete_warning(found))),
+                // It may also be of another app in the same package.
+                (false, Some(_)) if is_strange && self.is_starting => {
+                    steps.push(Step::Warn(obsolete_warning(found)));
+                }
+                _ => {}
+            }
         }
-        for queue in cleared.into_iter().filter(|it| !self.unclaimable.contains(*it)) {
-            steps.push(Step::Claim {
-                queue: queue.clone(),
-                old: Some(rivals[queue].clone()),
-                new: None,
-            });
-            steps.extend(leftover_warning(&survey.queues[queue]).map(Step::Warn));
-        }
+        let of_old_name = survey.triggers.iter().filter(|it| self.is_of_old_name(survey, it));
+        steps.extend(of_old_name.map(|it| Step::Warn(obsolete_warning(it))));
+        self.former = held;
         steps
     }
 
@@ -263,7 +296,7 @@ impl<'a> Owner<'a> {
             let old = survey.queues.get(&source.queue).map(|it| it.settings.clone());
             let mut new = old.clone().unwrap_or_default();
             marks::set_limits(&mut new, self.deliveries(), &source.dead_letter);
-            let attempts = self.deliveries() - SPARE_DELIVERIES;
+            let attempts = self.app.attempts_max();
             if let Some(limit) = new.retention.max_deliveries.filter(|it| *it < attempts) {
                 let queue = &source.queue;
                 steps.push(Step::Warn(format!(
@@ -277,16 +310,23 @@ impl<'a> Owner<'a> {
         steps
     }
 
-    /// Returns the queues whose claims nobody has defended for long enough.
-    fn count_unanswered(&mut self, rivals: &BTreeMap<String, Claim>) -> BTreeSet<String> {
-        let earlier = std::mem::take(&mut self.challenges);
-        for (queue, claim) in rivals.iter().filter(|(_, it)| it.is_challenged) {
-            let state = (claim.generation, claim.answers);
-            let rounds = earlier.get(queue).filter(|it| it.0 == state).map_or(0, |it| it.1);
-            self.challenges.insert(queue.clone(), (state, rounds + 1));
+    /// Whether it is of an app that has another name and claims a served queue, as this one did before a renaming.
+    fn is_of_old_name(&self, survey: &Survey, found: &Found) -> bool {
+        let Some(name) = found.app.as_ref().filter(|it| **it != self.app.name) else {
+            return false;
+        };
+        let served = self.app.sources.iter().filter_map(|it| survey.queues.get(&it.queue));
+        let mut claims = served.filter_map(|it| Claim::read(&it.settings, name));
+        claims.any(|it| it.queues.contains(&found.queue))
+            && !self.wanted_here(&found.task).is_some_and(|it| it.has_place_of(found))
+    }
+
+    fn note_unchanged(&mut self, claims: &BTreeMap<String, Claim>) {
+        let earlier = std::mem::take(&mut self.seen);
+        for (queue, claim) in claims {
+            let rounds = earlier.get(queue).filter(|it| it.0 == *claim).map_or(0, |it| it.1);
+            self.seen.insert(queue.clone(), (claim.clone(), rounds.saturating_add(1)));
         }
-        let silent = self.challenges.iter().filter(|(_, it)| it.1 >= UNANSWERED_ROUNDS_MAX);
-        silent.map(|(queue, _)| queue.clone()).collect()
     }
 }
 
@@ -310,11 +350,15 @@ fn quoted(word: &str) -> String {
     shlex::try_quote(word).map_or_else(|_| word.to_owned(), Into::into)
 }
 
-fn obsolete_warning(Found { queue, task, .. }: &Found) -> String {
+fn obsolete_warning(Found { queue, task, trigger, .. }: &Found) -> String {
     let (name, queue) = (quoted(&format!("{SCHEDULE_PREFIX}{task}")), quoted(queue));
-    format!(
-        "no task has this schedule; if it is obsolete, run: posthaste schedule delete {name} --queue {queue}"
-    )
+    let (what, command) = match trigger {
+        Trigger::Schedule(_) => ("schedule", format!("schedule delete {name} --queue {queue}")),
+        Trigger::Subscription(topic, _) => {
+            ("subscription", format!("unsubscribe {queue} {}", quoted(topic)))
+        }
+    };
+    format!("no task of this app has this {what}; if it is obsolete, run: posthaste {command}")
 }
 
 fn taken_warning(Found { queue, task, .. }: &Found) -> String {
@@ -327,6 +371,6 @@ fn taken_warning(Found { queue, task, .. }: &Found) -> String {
 fn leftover_warning(Description { info, .. }: &Description) -> Option<String> {
     let (count, queue) = (info.available + info.leased + info.delayed, quoted(&info.name));
     (count > 0).then(|| {
-        format!("the app no longer has the queue {queue}, in which {count} call(s) wait; to run them, start a worker with --queues {queue}")
+        format!("the app no longer has the queue {queue}, in which calls wait; to run them, start a worker that has their tasks with --queues {queue}")
     })
 }

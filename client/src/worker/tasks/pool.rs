@@ -115,6 +115,8 @@ pub(super) struct Pool<'a> {
     /// The end of the grace period, once the worker stops.
     stops_at: Option<Duration>,
     pub(super) can_defer: bool,
+    /// By source, as far as they are known.
+    pub(super) delivery_limits: Vec<Option<u32>>,
     pub(super) effects: Vec<Effect>,
 }
 
@@ -145,6 +147,7 @@ impl<'a> Pool<'a> {
             exits: 0,
             stops_at: None,
             can_defer: true,
+            delivery_limits: Vec::new(),
             effects: Vec::new(),
         }
     }
@@ -445,6 +448,12 @@ impl Pool<'_> {
         task.is_async
             && !self.tasks[call.task].runs_alone
             && call.message.1 <= task.retries + SHARED_CRASHES_MAX
+            && !self.is_last_delivery(call)
+    }
+
+    fn is_last_delivery(&self, call: &Call) -> bool {
+        let limit = self.delivery_limits.get(call.source).copied().flatten();
+        limit.is_some_and(|it| call.message.1 >= it)
     }
 
     /// Starts the first waiting call, or gives it back. Returns false if it has to wait.
@@ -462,15 +471,17 @@ impl Pool<'_> {
         };
         let candidate = Candidate {
             kind: &task.name,
-            is_first_of_several: call.message.1 == 1 && task.retries > 0,
+            is_first_of_several: call.message.1 == 1
+                && task.retries > 0
+                && !self.is_last_delivery(call),
             needs_reserve: placement.needs_reserve(shares),
         };
-        let decision = match self.can_defer {
-            false => Decision::Start(self.admission.start(now, &task.name)),
-            true if self.tasks[call.task].blocked_commits >= BLOCKED_COMMITS_MAX => {
-                Decision::Refuse
-            }
-            true => self.admission.decide(now, candidate),
+        let is_blocked = self.tasks[call.task].blocked_commits >= BLOCKED_COMMITS_MAX;
+        let decision = match (self.can_defer, is_blocked) {
+            (false, true) => return false,
+            (false, false) => Decision::Start(self.admission.start(now, &task.name)),
+            (true, true) => Decision::Refuse,
+            (true, false) => self.admission.decide(now, candidate),
         };
         match decision {
             Decision::Start(ticket) => self.start(now, number, slot, shares, ticket),

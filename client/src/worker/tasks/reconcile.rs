@@ -1,6 +1,6 @@
 //! Keeps an app's schedules, subscriptions and limits as `ownership` wants them, with a round every few seconds.
 
-use super::app::{App, Trigger};
+use super::app::{App, Source, Trigger};
 use super::marks::{self, Claim, Problem, SCHEDULE_PREFIX};
 use super::ownership::{Found, Owner, Step, Survey};
 use super::port::{Command, Severity};
@@ -9,7 +9,7 @@ use crate::error::{ErrorKind, QueueError};
 use crate::leases::lock;
 use crate::worker::calls::is_cluster_replaced;
 use crate::worker::error::WorkError;
-use queues::{QueueSettings, SubscriptionsOf, Target};
+use queues::{Description, QueueSettings, SubscriptionsOf, Target};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Mutex;
@@ -31,6 +31,10 @@ pub(super) struct Observations {
     answered_at: Option<Instant>,
     /// For each source, a recent call that the worker could not run.
     pub(super) problems: BTreeMap<usize, Problem>,
+    /// The delivery limit of each source, once it is known.
+    pub(super) delivery_limits: Vec<Option<u32>>,
+    /// Why the worker has to end.
+    pub(super) failure: Option<String>,
 }
 
 impl Observations {
@@ -111,6 +115,9 @@ impl<'a> Reconciler<'a> {
             match self.round(is_starting || round == ROUNDS_PER_FULL_SURVEY).await {
                 Ok(()) | Err(Halt::Outdated) => {}
                 Err(Halt::Failed(_, error)) if is_outage(error.kind()) => continue,
+                Err(Halt::Failed(what, error)) if is_denial(&error) => {
+                    lock(self.observations).failure = Some(format!("cannot {what}: {error}"));
+                }
                 Err(Halt::Failed(what, error)) => self.warn(format!("cannot {what}: {error}")),
             }
             lock(self.observations).answered_at = Some(Instant::now());
@@ -119,12 +126,15 @@ impl<'a> Reconciler<'a> {
     }
 
     async fn round(&mut self, is_full: bool) -> Result<(), Halt> {
-        let Some(before) = self.owner.clone() else {
-            return Ok(optional(self.client.queue(&self.app.sources[0].queue).describe().await)
-                .map(drop)?);
-        };
         let served = BTreeSet::from_iter(self.app.sources.iter().map(|it| it.queue.clone()));
-        let (mut owner, mut survey) = (before.clone(), self.survey(&before, &served, false).await?);
+        let Some(before) = self.owner.clone() else {
+            let queues = self.describe(served.iter()).await?;
+            self.note_limits(&queues);
+            return Ok(());
+        };
+        let mut survey = self.survey(&before, &(&served | &before.former), false).await?;
+        self.note_limits(&survey.queues);
+        let mut owner = before.clone();
         let mut steps = owner.plan(&survey);
         if is_full || steps.iter().any(|it| !matches!(it, Step::Warn(_))) {
             let queues = &(&served | &self.app.queues) | &before.linked(&survey);
@@ -189,11 +199,25 @@ impl<'a> Reconciler<'a> {
         survey.triggers.extend(subscriptions.into_values().filter_map(Found::of_subscription));
         let with_triggers =
             survey.triggers.iter().filter(|it| owner.is_own(it)).map(|it| &it.queue);
-        for queue in BTreeSet::from_iter(queues.iter().chain(with_triggers)) {
-            let found = optional(client.queue(queue).describe().await)?;
-            survey.queues.extend(found.map(|it| (queue.clone(), it)));
-        }
+        survey.queues = self.describe(queues.iter().chain(with_triggers)).await?;
         Ok(survey)
+    }
+
+    async fn describe(
+        &self,
+        queues: impl Iterator<Item = &String>,
+    ) -> Result<BTreeMap<String, Description>, QueueError> {
+        let mut all = BTreeMap::new();
+        for queue in BTreeSet::from_iter(queues) {
+            let found = optional(self.client.queue(queue).describe().await)?;
+            all.extend(found.map(|it| (queue.clone(), it)));
+        }
+        Ok(all)
+    }
+
+    fn note_limits(&self, queues: &BTreeMap<String, Description>) {
+        let limit = |it: &Source| queues.get(&it.queue)?.settings.retention.max_deliveries;
+        lock(self.observations).delivery_limits = self.app.sources.iter().map(limit).collect();
     }
 
     async fn take(&mut self, step: Step) -> Result<(), Halt> {
@@ -208,7 +232,12 @@ impl<'a> Reconciler<'a> {
                         Claim::write(new.as_ref(), settings, app);
                     }
                 };
-                match self.declare(&queue, replace).await {
+                let written = match old {
+                    Some(_) => self.client.queue(&queue).update(replace).await.map(drop),
+                    None => self.declare(&queue, replace).await,
+                };
+                match written {
+                    Err(error) if error.kind() == ErrorKind::NotFound => is_outdated = true,
                     Err(error) if is_denial(&error) => drop(self.owner().unclaimable.insert(queue)),
                     written => written?,
                 }
@@ -266,10 +295,9 @@ impl<'a> Reconciler<'a> {
             let done = match (trigger, &in_place) {
                 (Trigger::Schedule(settings), _) => {
                     let schedule = client.queue(queue).schedule(format!("{SCHEDULE_PREFIX}{task}"));
-                    match schedule.set(settings.clone()).await {
-                        Ok(()) if was_paused && in_place.is_none() => schedule.pause().await,
-                        done => done,
-                    }
+                    let pause = async { if was_paused { schedule.pause().await } else { Ok(()) } };
+                    let (set, paused) = tokio::join!(biased; schedule.set(settings.clone()), pause);
+                    set.and(paused)
                 }
                 (Trigger::Subscription(topic, settings), Some(old)) => {
                     client.topic(topic).change(old.id, settings.clone()).await
@@ -308,7 +336,7 @@ impl<'a> Reconciler<'a> {
             set.await?;
             return remove.await;
         }
-        // Both commands travel together, the deletion first, so that no tick comes from both schedules.
+        // The commands travel together, the deletion first, so that no tick comes from both schedules.
         let (removed, set) = tokio::join!(biased; remove, set);
         set.and(removed)
     }
@@ -324,7 +352,7 @@ impl<'a> Reconciler<'a> {
             };
             let old = Problem::read(&found.settings);
             if let Some(old) = &old
-                && queue.details(&[old.message()]).await?[0].is_some()
+                && optional(queue.details(&[old.message()]).await)?.is_none_or(|it| it[0].is_some())
             {
                 continue;
             }

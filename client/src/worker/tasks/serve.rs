@@ -92,6 +92,8 @@ struct Driver<'a> {
     epoch: Instant,
     pool: Pool<'a>,
     inlets: Vec<Inlet>,
+    /// By source.
+    subscribers: Vec<Option<&'a str>>,
     deferrals: Arc<DeferralSupport>,
     /// The calls that wait or run, each with its source.
     jobs: BTreeMap<u64, (usize, Job)>,
@@ -99,6 +101,8 @@ struct Driver<'a> {
     /// The follow-ups of the call that has just finished.
     outputs: Vec<Output>,
     commits: (mpsc::UnboundedSender<CommitEvent>, mpsc::UnboundedReceiver<CommitEvent>),
+    /// When a commit last warned that it waits.
+    warned_at: Arc<Mutex<Option<Instant>>>,
     is_grace_over: watch::Sender<bool>,
     closing: Vec<JoinHandle<Result<(), WorkError>>>,
     failure: Option<String>,
@@ -127,12 +131,15 @@ impl<'a> Driver<'a> {
                     }
                 });
             (work.is_throttled, work.runs_jobs_apart) = (false, true);
+            // The pool survives its processes, so only more attempts than a task has point to a lost worker.
+            work.isolated_attempt_min = app.attempts_max() + 1;
             (work.deferrals, work.is_drained) =
                 (Arc::clone(&deferrals), Some(Arc::clone(&is_drained)));
             Inlet { jobs: Some(client.queue(&source.queue).jobs(work)), capacity, is_drained }
         });
         Self {
             inlets: inlets.collect(),
+            subscribers: app.sources.iter().map(|it| app.subscriber_of(&it.queue)).collect(),
             client,
             app,
             options,
@@ -145,6 +152,7 @@ impl<'a> Driver<'a> {
             last_number: 0,
             outputs: Vec::new(),
             commits: mpsc::unbounded_channel(),
+            warned_at: Arc::default(),
             is_grace_over: watch::Sender::new(false),
             closing: Vec::new(),
             failure: None,
@@ -222,10 +230,9 @@ impl<'a> Driver<'a> {
 
     fn on_job(&mut self, source: usize, job: Job) {
         self.last_number += 1;
-        let (delivery, queue) = (&job.delivery, &self.app.sources[source].queue);
+        let delivery = &job.delivery;
         // A publisher does not choose the subscriber's task.
-        let subscriber = delivery.topic().and_then(|_| self.app.subscriber_of(queue));
-        let task = subscriber.map(|it| &*it.name).or(delivery.message.task());
+        let task = self.subscribers[source].or(delivery.message.task());
         let message = (delivery.message.id, delivery.attempt);
         self.pool.on_delivery(self.epoch.elapsed(), self.last_number, source, task, message);
         self.jobs.insert(self.last_number, (source, job));
@@ -239,6 +246,9 @@ impl<'a> Driver<'a> {
         }
         self.pool.on_tick(now);
         self.pool.can_defer = self.deferrals.is_there();
+        let mut observations = lock(self.observations);
+        self.pool.delivery_limits.clone_from(&observations.delivery_limits);
+        observations.failure.take().into_iter().for_each(|it| self.fail(it));
         if self.pool.is_grace_over(now) {
             self.is_grace_over.send_replace(true);
         }
@@ -315,6 +325,7 @@ impl<'a> Driver<'a> {
             outputs: std::mem::take(&mut self.outputs),
             events: self.commits.0.clone(),
             log: self.port.commands.clone(),
+            warned_at: Arc::clone(&self.warned_at),
         };
         drop(tokio::spawn(commit.run(job, self.is_grace_over.subscribe())));
     }
@@ -328,19 +339,21 @@ struct Commit {
     outputs: Vec<Output>,
     events: mpsc::UnboundedSender<CommitEvent>,
     log: mpsc::UnboundedSender<Command>,
+    warned_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Commit {
     /// If the cluster refuses the follow-ups, the call becomes a dead letter, and does not run again.
     async fn run(self, job: Job, mut is_grace_over: watch::Receiver<bool>) {
-        let (id, mut warned_at, mut shortage) = (job.delivery.message.id, Instant::now(), None);
+        let (id, began, mut shortage) = (job.delivery.message.id, Instant::now(), None);
         let on_wait = |error: &QueueError| {
             let is_full = matches!(error.kind(), ErrorKind::QuotaExceeded | ErrorKind::DiskFull);
             if is_full && shortage.replace(error.clone()).is_none() {
                 let _sent = self.events.send(CommitEvent::Blocked(self.call));
             }
-            if warned_at.elapsed() >= WARNING_INTERVAL {
-                warned_at = Instant::now();
+            let mut warned_at = lock(&self.warned_at);
+            if warned_at.map_or(began, |it| it.max(began)).elapsed() >= WARNING_INTERVAL {
+                *warned_at = Some(Instant::now());
                 let text = format!("cannot send the follow-ups of call {id} yet: {error}");
                 let _logged = self.log.send(Command::Log(Severity::Warning, text));
             }

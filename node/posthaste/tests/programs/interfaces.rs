@@ -177,3 +177,16 @@ async fn the_command_line_rejects_messages_and_sends_at_a_date() {
     );
     assert!(dead[0]["failure"]["reason"].as_str().unwrap().ends_with("why"));
 }
+
+#[tokio::test]
+async fn a_wrong_field_of_a_json_body_is_named() {
+    let node = Node::start().await;
+    for (second, cause) in [
+        (json!({"body": "b", "priority": "high"}), "messages[1].priority: "),
+        (json!({"body": "b", "headers": {"a": "b"}}), "write headers like"),
+    ] {
+        let body = json!({"messages": [{"body": "a"}, second]});
+        let answer = node.http("POST /queues/q/batch", &body.to_string());
+        assert!(answer.to_string().contains(cause), "{answer}");
+    }
+}

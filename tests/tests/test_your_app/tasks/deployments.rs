@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::test_your_app::worker::run;
+use client::tasks::marks;
 use client::{SubscriptionSettings, SubscriptionsOf};
 
 /// More than a challenge takes.
@@ -22,7 +23,8 @@ async fn assert_stay(client: &Client, expected: &[&str]) {
 
 #[test]
 fn the_version_that_started_last_owns_the_schedules_until_it_is_gone() {
-    let changes: [(&[&str], &[&str]); 6] = [
+    let changes: [(&[&str], &[&str]); 7] = [
+        (&["tick@old"], &["renamed@new"]),
         (&["tick@q"], &["tick@new"]),
         (&["tick@old"], &["tick@new"]),
         (&["tick@q"], &["renamed@q"]),
@@ -68,17 +70,47 @@ fn a_moved_schedule_sends_each_tick_once_and_keeps_its_pause() {
 }
 
 #[test]
-fn a_queue_that_the_app_has_given_up_is_cleared_once_its_workers_are_gone() {
+fn a_queue_that_the_app_has_given_up_gets_no_tick_and_is_held_until_it_is_empty() {
     run(async |client| {
-        let ledger = Ledger::default();
-        let old = ledger.start(&client, app(&["report@reports", "sound"]));
+        let (ledger, reports) = (Ledger::default(), client.queue("reports"));
+        let is_former = async || marks::is_former(&reports.describe().await.unwrap().settings);
+        let mut only_reports = app(&["report@reports", "sound"]);
+        only_reports.sources.retain(|it| it.queue == "reports");
+        let old =
+            [app(&["report@reports", "sound"]), only_reports].map(|it| ledger.start(&client, it));
         sleep(SECOND).await;
         let _new = ledger.start(&client, app(&["sound"]));
-        assert_stay(&client, &["report@reports"]).await;
-        old.stop().await.unwrap();
+        sleep(SECOND).await;
+        for _ in 0..3 {
+            assert_stay(&client, &[]).await;
+        }
+        for worker in old {
+            worker.stop().await.unwrap();
+        }
+        reports.send(NewMessage::default(), Default::default()).await.unwrap();
+        sleep(2 * SETTLING).await;
+        assert!(is_former().await && ledger.lock().log.contains("tasks with --queues reports"));
+        reports.purge().await.unwrap();
         sleep(SETTLING).await;
-        assert_stay(&client, &[]).await;
-        assert!(ledger.lock().log.contains("start a worker with --queues reports"));
+        assert!(!is_former().await);
+    });
+}
+
+#[test]
+fn what_another_name_or_an_unrelated_version_has_left_is_reported() {
+    run(async |client| {
+        let ledger = Ledger::default();
+        let mut unrelated = app(&["other@c"]);
+        unrelated.queues.remove("q");
+        unrelated.sources.retain(|it| it.queue == "c");
+        let renamed = App { name: "new".into(), is_named: true, ..app(&["tick@b"]) };
+        for version in [app(&["tick@a"]), unrelated, renamed] {
+            ledger.lock().log.clear();
+            let (is_first, worker) = (version.queues.contains("a"), ledger.start(&client, version));
+            sleep(SECOND).await;
+            worker.stop().await.unwrap();
+            assert_eq!(ledger.lock().log.contains("delete task.tick --queue a"), !is_first);
+        }
     });
 }
 
@@ -101,7 +133,7 @@ fn a_subscription_follows_its_task() {
         let ledger = Ledger::default();
         let version = |queue: Option<&str>, pattern: &str| {
             let mut app = app(&["audit"]);
-            if let Some(queue) = queue.map(|it| format!("{it}.audit")) {
+            if let Some(queue) = queue.map(|it| format!("{it}.events")) {
                 let settings = SubscriptionSettings::to_queue(&queue).matching(pattern);
                 app.tasks[0].trigger =
                     Some((queue.clone(), Trigger::Subscription("events".into(), settings)));
@@ -117,7 +149,7 @@ fn a_subscription_follows_its_task() {
             if let Some(old) = worker.replace(ledger.start(&client, version(queue, pattern))) {
                 old.stop().await.unwrap();
             }
-            sleep(if queue.is_some() { SECOND } else { SETTLING }).await;
+            sleep(SECOND).await;
             ledger.lock().starts.clear();
             for subject in ["eu", "us"] {
                 let event = NewMessage::default()

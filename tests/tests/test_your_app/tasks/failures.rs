@@ -84,6 +84,27 @@ fn a_crash_makes_no_dead_letters_of_the_calls_that_shared_its_process() {
 }
 
 #[test]
+fn under_an_operators_low_delivery_limit_a_broken_task_harms_no_other() {
+    for (limit, broken) in [(1, "async crash"), (2, "async crash"), (2, "limited hang")] {
+        run(async move |client| {
+            let (ledger, mut settings) = (Ledger::default(), QueueSettings::default());
+            settings.retention.max_deliveries = Some(limit);
+            client.queue("q").create(settings).await.unwrap();
+            send(&client, "async slow", 3).await;
+            let culprits = send(&client, broken, 3).await;
+            let _worker = ledger.start(&client, app(&["async slow", "sound", broken]));
+            sleep(4 * SECOND).await;
+            for (id, sent_at) in flow(&client, &["sound"], 30).await.into_iter().take(140) {
+                let wait = ledger.lock().starts[&id][0].saturating_duration_since(sent_at);
+                assert!(wait < 2 * SECOND, "{limit} {broken}: {wait:?}");
+            }
+            let dead = client.queue("dead").browse(None, 99).await.unwrap();
+            assert!(!dead.is_empty() && dead.iter().all(|it| culprits.contains(&it.message.id)));
+        });
+    }
+}
+
+#[test]
 fn a_task_does_not_run_again_because_of_its_follow_ups() {
     run(async |client| {
         let (ledger, mut full) = (Ledger::default(), QueueSettings::default());

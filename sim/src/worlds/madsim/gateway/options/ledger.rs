@@ -187,7 +187,7 @@ impl Ledger {
             let handle = received.get("handle").unwrap_or(&received["ReceiptHandle"]);
             let expected = |message: &Message| message.as_received(setup, queue, call);
             let body = contents.identify(&comparable(received.clone(), queue), expected)?;
-            Ok((body, handle.as_str().map(str::to_owned)))
+            Ok((body, handle.as_str().filter(|_| input["take"] != true).map(str::to_owned)))
         };
         all.iter().map(identify).collect()
     }

@@ -231,7 +231,7 @@ impl Message {
             "position": ANY,
             "stored_at_millis": ANY,
             "attempts": ANY,
-            "handle": is_leased.then_some(ANY),
+            "handle": ANY,
             "leased_until_millis": is_leased.then_some(ANY),
             "priority": has_priority.then_some(self.priority),
             "expires_at_millis": (has_details && self.has_ttl).then_some(ANY),
