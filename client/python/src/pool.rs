@@ -96,7 +96,7 @@ impl Pool {
         let mut processes = Processes {
             command: arguments.command.into(),
             reports_losses: arguments.reports_losses,
-            slots: (0..options.processes).map(|_| Slot::default()).collect(),
+            slots: (0..=options.processes).map(|_| Slot::default()).collect(),
             events: events.clone(),
             log: Log::default(),
         };

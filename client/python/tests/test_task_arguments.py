@@ -47,6 +47,43 @@ class Order(pydantic.BaseModel):
     shop: pydantic.AnyUrl | None = pydantic.Field(None, alias="shopUrl")
 
 
+@dataclasses.dataclass
+class Created:
+    id: int
+
+
+@dataclasses.dataclass
+class Refunded(Created):
+    amount: Decimal
+
+
+@dataclasses.dataclass
+class Closed(Created):
+    state: Literal["closed"]
+
+
+@dataclasses.dataclass
+class Opened(Created):
+    state: Literal["open"]
+
+
+@dataclasses.dataclass
+class Cart:
+    items: list[str] = dataclasses.field(init=False, default_factory=list)
+
+
+class Color(enum.StrEnum):
+    RED = "red"
+
+
+class Session(pydantic.BaseModel):
+    _user: int = 0
+
+
+CART, SESSION = Cart(), Session()
+CART.items, SESSION._user = ["book"], 5
+
+
 class Login(pydantic.BaseModel):
     password: pydantic.SecretStr
 
@@ -81,6 +118,8 @@ def annotated(app, annotation, seen):
         (int | Order | Item, Item(Size.SMALL)),
         (Order, ORDER),
         (Size | str, "s"),
+        (Literal[Size.SMALL], Size.SMALL),
+        (Closed | Opened, Opened(1, "open")),
     ],
 )
 def test_an_annotation_restores_its_type(app, annotation, value):
@@ -95,6 +134,8 @@ def test_an_annotation_restores_its_type(app, annotation, value):
         (Any, Item(Size.SMALL)),
         (str, Size.SMALL),
         (Size, "xl"),
+        (Cart, CART),
+        (Session, SESSION),
         (Size | str, Size.SMALL),
         (Login, Login(password="secret")),
     ],
@@ -144,6 +185,27 @@ def test_a_published_message_of_another_shape_is_rejected_with_its_field(app, cl
     with pytest.raises(posthaste.Reject, match=cause):
         run_tasks(app)
     assert repr(seen) == repr([kind(17, {1: [2, 2.5]})])
+
+
+@pytest.mark.parametrize(
+    "annotation, published, expected",
+    [
+        (Created | Refunded, Refunded(1, Decimal(5)), Refunded(1, Decimal(5))),
+        (Closed | Opened, Opened(1, "open"), Opened(1, "open")),
+        (Refunded, '{"id": 1, "amount": 12345678901234567.89}', Refunded(1, Decimal("12345678901234567.89"))),
+        (dict, '{"a": [0.1]}', {"a": [0.1]}),
+        (Color, Color.RED, Color.RED),
+        (str | None, "hello", "hello"),
+    ],
+)
+def test_a_subscriber_gets_what_was_published(app, annotation, published, expected):
+    def audit(event):
+        seen.append(event)
+
+    audit.__annotations__, seen = {"event": annotation}, []
+    app.task(audit, name="audit", topic="events")
+    app.task(lambda: app.publish_follow_up("events", published)).send()
+    assert run_tasks(app) == 2 and repr(seen) == repr([expected])
 
 
 def test_a_value_that_only_newer_code_knows_is_left_to_that(app, queue):

@@ -157,13 +157,18 @@ def test_doctor_names_a_queue_that_the_app_has_left_with_calls(client, worker):
     deploy(worker, "")
     assert schedules() == []
     until(lambda: "queue `reports`, which their app no longer has" in command("doctor")[1])
-    deploy(worker, "", "--queues=reports").expect("has run")
+    deploy(worker, "", "--no-setup", "--queues=reports").expect("has run")
+
+
+def test_any_queue_may_be_named_like_that_of_a_subscriber(client, worker):
+    client.queue("audit.events").send_many([call("run", "print('has run')")])
+    worker("--queues=audit.events").expect("has run")
 
 
 def test_ticks_expire_after_the_ttl_of_their_task(client, worker):
     more = "app.task(lambda: None, name='tick', queue='ticks', cron='* * * * * *', ttl=1)"
     deploy(worker, more).kill()
-    until(lambda: client.queue("ticks").describe()["expired_total"] >= 2)
+    until(lambda: len(client.queue("ticks").dropped()) >= 2)
 
 
 def test_the_command_line_points_the_way(queue):

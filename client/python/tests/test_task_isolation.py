@@ -108,7 +108,7 @@ def test_a_timeout_within_a_task_does_not_end_the_threads_of_others(queue, worke
     queue.send_many(
         [call("wait", slow), call("wait", "asyncio.wait_for(asyncio.sleep(9), 0.1)"), call("brief", "asyncio.sleep(9)")]
     )
-    process = worker("--processes=1", "--grace=0.1", more=DEFAULTS)
+    process = worker("--processes=1", "--grace=100ms", more=DEFAULTS)
     until(lambda: counts(queue) == (0, 0, 0))
     assert process.output().count("slow starts\n") == 1
 
@@ -162,6 +162,16 @@ def test_processes_are_recycled(queue, worker, flag, processes):
     until(lambda: counts(queue) == (0, 0, 0))
     pids = re.findall(r"pid (\d+)", process.output())
     assert (len(pids), len(set(pids))) == (6, processes)
+
+
+@pytest.mark.parametrize(
+    "flags, others", [(["--processes=2"], [call("broken", HANGS)]), (["--max-calls-per-process=1"], [])]
+)
+def test_a_long_async_call_keeps_no_other_from_a_process(queue, worker, flags, others):
+    queue.send_many([*others, call("wait", "print('waits') or asyncio.sleep(600)")])
+    (process := worker_of_defaults(worker, *flags)).expect("waits")
+    queue.send_many([call("sound", "print('is sound')"), call("wait", "print('is awaited')")])
+    until(lambda: "is sound" in process.output() and "is awaited" in process.output())
 
 
 def test_a_worker_reports_its_health_and_metrics_by_task(posthaste_cluster, queue, worker):

@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator,
 from contextlib import contextmanager
 from datetime import date, time
 from decimal import Decimal
+from enum import Enum
 from pathlib import Path
 from typing import Any, Generic, ParamSpec, Self, TypedDict, TypeVar, Unpack, cast, overload
 from uuid import UUID
@@ -127,7 +128,7 @@ class App:
         follow_ups = self._follow_ups_of_current("publish_follow_up", topic)
         call = TaskCall(running_call.get().name, topic, (body,), {}, dict(options.get("headers") or {}), topic=topic)
         with within(self._send_hooks, call), _refusing_follow_up():
-            if not isinstance(body, str | bytes | bytearray | memoryview):
+            if isinstance(body, Enum) or not isinstance(body, str | bytes | bytearray | memoryview):
                 body = json.dumps(
                     flatten(body, is_complete=True), default=_as_text, separators=(",", ":"), allow_nan=False
                 )

@@ -63,7 +63,7 @@ class Parameters:
         return (args, kwargs) if is_plain else self._map(flatten_checked, args, kwargs)
 
     def restore(self, args: Sequence[Any], kwargs: dict[str, Any], *, is_foreign: bool = False) -> Arguments:
-        """Foreign data is any JSON, so it has dates as text, and may have further fields."""
+        """Foreign data is any JSON, so it has dates as text, fractions as `Decimal`, and may have further fields."""
         if not self._restored and not is_foreign:
             return args, kwargs
         return self._map(functools.partial(_restore_argument, is_foreign=is_foreign), args, kwargs)
@@ -193,7 +193,7 @@ def _is_restored(annotation: object, depth: int = 0) -> bool:
     ):
         return True
     # An alias may refer to itself.
-    return depth < 4 and any(_is_restored(it, depth + 1) for it in arguments)
+    return isinstance(kind, Enum) or depth < 4 and any(_is_restored(it, depth + 1) for it in arguments)
 
 
 def _restore_argument(name: str, annotation: object, value: object, is_foreign: bool) -> object:
@@ -209,23 +209,29 @@ def _restore(annotation: object, value: Any, is_foreign: bool) -> object:
     if kind in (typing.Union, types.UnionType):
         is_plain = value is None or type(value) in arguments and not is_foreign
         return value if is_plain else _restore_member(arguments, value, is_foreign)
+    if is_foreign and kind in _FROM_TEXT:
+        return _FROM_TEXT[kind](str(value))
+    plain = _with_floats(value) if is_foreign else value
+    if kind is typing.Literal:
+        for it in arguments:
+            if flatten(it) == plain:
+                return it
+        raise ValueError(f"expected one of {arguments}")
     if not isinstance(kind, type):
-        return value
+        return plain
     if issubclass(kind, Enum):
-        return kind(value)
+        return kind(plain)
     if _is_model(kind):
-        return typing.cast(Any, kind).model_validate(value, strict=False)
+        return typing.cast(Any, kind).model_validate(plain, strict=False)
     if dataclasses.is_dataclass(kind):
         fields = _field_annotations(kind)
         _expect(dict, value)
         known = ((name, it) for name, it in value.items() if name in fields or not is_foreign)
         return kind(**{name: _restore_field(name, fields[name], it, is_foreign) for name, it in known})
-    if is_foreign and kind in _FROM_TEXT:
-        return _FROM_TEXT[kind](str(value))
-    if is_foreign and kind is int and type(value) is float and value.is_integer():
+    if is_foreign and kind is int and type(plain) is float and plain.is_integer():
         return int(value)
     if is_foreign and kind in _JSON_TYPES and (kind, type(value)) != (float, int):
-        _expect(_JSON_TYPES[kind], value)
+        _expect(_JSON_TYPES[kind], plain)
     if isinstance(value, dict) and issubclass(kind, Mapping) and len(arguments) == 2:
         keys, values = arguments
         if is_foreign and keys is int:
@@ -236,7 +242,15 @@ def _restore(annotation: object, value: Any, is_foreign: bool) -> object:
         each = arguments if is_fixed else (arguments[:1] or (Any,)) * len(value)
         items = (_restore(member, it, is_foreign) for member, it in zip(each, value, strict=True))
         return (kind if kind in (set, frozenset, tuple) else type(value))(items)
-    return value
+    return plain
+
+
+def _with_floats(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {key: _with_floats(it) for key, it in value.items()}
+    if isinstance(value, list):
+        return [_with_floats(it) for it in value]
+    return float(value) if isinstance(value, Decimal) else value
 
 
 def _restore_field(name: str, annotation: object, value: object, is_foreign: bool) -> object:
@@ -252,9 +266,18 @@ def _expect(kind: type, value: object) -> None:
 
 
 def _restore_member(members: Sequence[object], value: object, is_foreign: bool) -> object:
-    """The first member of a union that fits."""
+    """Of the members of a union that fit, the first that would ignore the fewest fields."""
+
+    def ignored_count(member: object) -> int:
+        kind = _parts(member)[0]
+        if isinstance(value, dict) and _is_model(kind):
+            return len(value.keys() - {it.alias or name for name, it in kind.model_fields.items()})
+        if isinstance(value, dict) and isinstance(kind, type) and dataclasses.is_dataclass(kind):
+            return len(value.keys() - _field_annotations(kind).keys())
+        return sys.maxsize
+
     failure = None
-    for member in members:
+    for member in sorted(members, key=ignored_count):
         kind = _parts(member)[0]
         try:
             restored = _restore(member, value, is_foreign)
@@ -269,16 +292,18 @@ def _restore_member(members: Sequence[object], value: object, is_foreign: bool) 
             failure = error
     if failure:
         raise failure
-    return value
+    return _with_floats(value) if is_foreign else value
 
 
 def _is_same(sent: Any, arrived: Any) -> bool:
     """A subclass of a scalar may arrive as that scalar."""
     if _is_model(type(sent)):
-        return type(arrived) is type(sent) and _is_same(dict(sent), dict(arrived))
+        is_alike = type(arrived) is type(sent) and _is_same(sent.__pydantic_private__, arrived.__pydantic_private__)
+        return is_alike and _is_same(dict(sent), dict(arrived))
     if dataclasses.is_dataclass(type(sent)):
-        names = [it.name for it in dataclasses.fields(sent) if it.init]
-        return type(arrived) is type(sent) and all(_is_same(getattr(sent, it), getattr(arrived, it)) for it in names)
+        names = [it.name for it in dataclasses.fields(sent) if it.init or it.compare]
+        pairs = ((getattr(sent, it, None), getattr(arrived, it, None)) for it in names)
+        return type(arrived) is type(sent) and all(_is_same(*it) for it in pairs)
     if isinstance(sent, dict):
         return isinstance(arrived, dict) and _is_same([*sent.items()], [*arrived.items()])
     if isinstance(sent, list | tuple):

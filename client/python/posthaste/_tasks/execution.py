@@ -8,6 +8,7 @@ import json
 import signal
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from decimal import Decimal
 from typing import Any, Protocol, Self, TypeAlias
 from zoneinfo import ZoneInfoNotFoundError
 
@@ -165,7 +166,9 @@ def _exceeded(
 
 def _decode_event(task: Task[..., Any], body: bytes) -> Arguments:
     annotation = task._parameters and task._parameters.first_annotation()
-    return [body if annotation is bytes else body.decode() if annotation is str else json.loads(body)], {}
+    if annotation in (bytes, bytes | None):
+        return [body], {}
+    return [body.decode() if annotation in (str, str | None) else json.loads(body, parse_float=Decimal)], {}
 
 
 def _decode_arguments(body: bytes) -> Arguments:

@@ -75,13 +75,20 @@ pub struct PoolOptions {
     pub sets_up: bool,
 }
 
+/// Who gets the messages of a queue, whatever their headers say.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Subscriber<'a> {
+    Task(&'a str),
+    /// To judge by the queue's name, it was that of a task which the app no longer has.
+    Former,
+}
+
 impl App {
-    /// The task that gets all messages of this queue. If the app no longer has that, the queue's name stands for it.
-    pub(super) fn subscriber_of<'a>(&'a self, queue: &'a str) -> Option<&'a str> {
+    pub(super) fn subscriber_of(&self, queue: &str) -> Option<Subscriber<'_>> {
         let is_own = |task: &&Task| matches!(&task.trigger, Some((own, Trigger::Subscription(..))) if own == queue);
-        let task = self.tasks.iter().find(is_own).map(|it| &*it.name);
+        let task = self.tasks.iter().find(is_own).map(|it| Subscriber::Task(&it.name));
         let is_former = queue.ends_with(".events") && !self.queues.contains(queue);
-        task.or(is_former.then_some(queue))
+        task.or(is_former.then_some(Subscriber::Former))
     }
 
     /// The most attempts of any task.

@@ -62,7 +62,7 @@ impl Found {
 
     /// Whether the other can be set over it.
     pub(super) fn has_place_of(&self, other: &Self) -> bool {
-        self.queue == other.queue
+        (&self.queue, &self.task) == (&other.queue, &other.task)
             && match (&self.trigger, &other.trigger) {
                 (Trigger::Schedule(_), Trigger::Schedule(_)) => true,
                 (Trigger::Subscription(own, _), Trigger::Subscription(topic, _)) => own == topic,
@@ -183,10 +183,7 @@ impl<'a> Owner<'a> {
         if takes_over {
             generation = rivals.values().map(|it| it.generation + 1).fold(generation, u64::max);
         }
-        // A former queue that a later worker has claimed is that one's.
-        former.retain(|it| {
-            rivals.get(it).map_or(mine.contains_key(it), |claim| !outranks(claim, generation))
-        });
+        former.retain(|it| rivals.contains_key(it) || mine.contains_key(it));
         let is_superseded = !takes_over && served.iter().any(|it| rivals.contains_key(it));
         let mut owned = served.clone();
         owned.retain(|it| takes_over || mine.contains_key(it) || !is_superseded);
@@ -196,7 +193,7 @@ impl<'a> Owner<'a> {
         let mut held = former.clone();
         held.retain(|it| {
             rivals.get(it).is_none_or(|claim| {
-                replaced.contains(&claim.version) || abandoned.contains(it) && !owned.is_empty()
+                replaced.contains(&claim.version) || abandoned.contains(it) && !is_superseded
             })
         });
 
@@ -248,6 +245,10 @@ impl<'a> Owner<'a> {
                 Some(new) if owned.contains(&new.queue) => {
                     if let Some(other) = old.iter().find(|it| !may_move(&it.queue)) {
                         steps.push(Step::Warn(taken_warning(other)));
+                    } else if !self.is_starting
+                        && survey.triggers.iter().any(|it| !self.is_own(it) && it.has_place_of(new))
+                    {
+                        steps.push(Step::Warn(conflict_warning(new)));
                     } else if !matches!(&old[..], [only] if only.is_as(new)) {
                         steps.push(Step::Replace { old, new: Some(new.clone()) });
                     }
@@ -262,7 +263,10 @@ impl<'a> Owner<'a> {
         for &found in own.iter().filter(|it| !self.wanted.contains_key(&*it.task)) {
             let is_strange = !self.app.queues.contains(&found.queue)
                 && !served.contains(&found.queue)
-                && !former.contains(&found.queue);
+                && !former.contains(&found.queue)
+                && self
+                    .claim(survey, &found.queue)
+                    .is_none_or(|it| !replaced.contains(&it.version));
             match (owned.contains(&found.queue), &found.app) {
                 (true, Some(_)) => {
                     steps.push(Step::Replace { old: vec![found.clone()], new: None })
@@ -368,9 +372,16 @@ fn taken_warning(Found { queue, task, .. }: &Found) -> String {
     )
 }
 
+fn conflict_warning(Found { queue, task, .. }: &Found) -> String {
+    format!(
+        "an app of another name has replaced the schedule of the task `{task}` on queue {queue}; give separate apps \
+         their own queues"
+    )
+}
+
 fn leftover_warning(Description { info, .. }: &Description) -> Option<String> {
     let (count, queue) = (info.available + info.leased + info.delayed, quoted(&info.name));
     (count > 0).then(|| {
-        format!("the app no longer has the queue {queue}, in which calls wait; to run them, start a worker that has their tasks with --queues {queue}")
+        format!("the app no longer has the queue {queue}, in which calls wait; to run them, start a worker that has their tasks with --no-setup --queues {queue}")
     })
 }

@@ -1,7 +1,8 @@
 //! The processes of a pool, and which of them takes the next call.
 //!
 //! A process runs one *exclusive* call, or many async ones that *share* it. If the app has exclusive calls, sharing
-//! begins with half of the processes, so that a few long async calls do not occupy them all.
+//! begins with half of the processes, so that a few long async calls do not occupy them all. A *spare*
+//! process makes up for the first that they take, once that is missed. It raises the limit of neither kind of call.
 
 use super::app::PoolOptions;
 use crate::worker::admission::needs_reserve;
@@ -10,6 +11,9 @@ use std::time::Duration;
 
 /// An event loop that is silent for this long is blocked, and gets no further call.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
+
+/// The phase of the spare process until it is needed.
+pub(super) const DORMANT: Phase = Phase::Absent(Duration::MAX);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Phase {
@@ -83,23 +87,39 @@ pub(super) struct Placement<'a> {
 
 impl Placement<'_> {
     pub(super) fn idle_count(&self) -> usize {
-        self.processes.iter().filter(|it| it.is_idle()).count()
+        self.count(Process::is_idle).min(self.exclusive_room())
+    }
+
+    /// Whether async calls keep a process from calls that have no other.
+    pub(super) fn misses_spare(&self) -> bool {
+        let is_missed = |it: &Process| {
+            it.is_shared && !it.calls.is_empty() && (self.has_exclusive || it.retires_by.is_some())
+        };
+        self.count(Process::is_idle) == 0 && self.processes.iter().any(is_missed)
     }
 
     /// How many async calls could start.
     pub(super) fn shared_room(&self) -> usize {
         let in_use: usize = self.open_to_sharing().map(|(_, it)| self.room_in(it)).sum();
-        in_use + self.idle_count() * self.options.concurrency
+        let unused = self.options.processes.saturating_sub(self.count(Process::is_sharing));
+        in_use + self.idle_count().min(unused) * self.options.concurrency
     }
 
     pub(super) fn choose(&self, shares: bool) -> Option<usize> {
-        let idle = self.processes.iter().position(Process::is_idle);
+        let idle =
+            self.processes.iter().position(Process::is_idle).filter(|_| self.exclusive_room() > 0);
         if !shares {
             return idle;
         }
         let emptiest = self.open_to_sharing().min_by_key(|(_, it)| it.calls.len()).map(|it| it.0);
-        let sharing = self.processes.iter().filter(|it| it.is_sharing()).count();
-        if sharing < self.sharing_target() { idle.or(emptiest) } else { emptiest.or(idle) }
+        let sharing = self.count(Process::is_sharing);
+        let idle = idle.filter(|_| sharing < self.options.processes);
+        let is_last = self.has_exclusive && self.idle_count() <= 1;
+        if sharing < self.sharing_target() && !is_last {
+            idle.or(emptiest)
+        } else {
+            emptiest.or(idle)
+        }
     }
 
     pub(super) fn needs_reserve(&self, shares: bool) -> bool {
@@ -108,12 +128,21 @@ impl Placement<'_> {
             let slots = self.sharing_target() * self.options.concurrency;
             return needs_reserve(sharing.map(|it| it.calls.len()).sum(), slots);
         }
-        let busy = self.processes.iter().filter(|it| !it.calls.is_empty());
-        needs_reserve(busy.count(), self.processes.len())
+        let free = self.count(|it| it.calls.is_empty() && it.phase != DORMANT);
+        let slots = self.options.processes;
+        needs_reserve(slots - free.min(self.exclusive_room()), slots)
+    }
+
+    fn count(&self, is_counted: impl Fn(&Process) -> bool) -> usize {
+        self.processes.iter().filter(|it| is_counted(it)).count()
+    }
+
+    fn exclusive_room(&self) -> usize {
+        self.options.processes - self.count(|it| !it.is_shared && !it.calls.is_empty())
     }
 
     fn sharing_target(&self) -> usize {
-        let count = self.processes.len();
+        let count = self.options.processes;
         if self.has_exclusive || self.is_contended { (count / 2).max(1) } else { count }
     }
 

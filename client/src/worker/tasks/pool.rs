@@ -3,7 +3,7 @@
 
 use super::app::{App, PoolOptions, Task};
 use super::metrics::{self, Counted, TaskMetrics};
-use super::placement::{KillCause, Phase, Placement, Process};
+use super::placement::{DORMANT, KillCause, Phase, Placement, Process};
 use super::port::{Command, Exit, Finished, Outcome, Severity};
 use super::retry::{self, SHARED_CRASHES_MAX};
 use crate::worker::admission::{Admission, Candidate, Change, Decision, Ending, Ticket};
@@ -30,6 +30,8 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 const START_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// Also what a lost process costs its task.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
+/// The spare process starts once it has been missed for this long.
+const SPARE_PATIENCE: Duration = Duration::from_millis(500);
 const FAILED_STARTS_MAX: u32 = 5;
 /// While this many calls of a task wait for room for their follow-ups, its further calls are deferred.
 const BLOCKED_COMMITS_MAX: usize = 64;
@@ -108,6 +110,7 @@ pub(super) struct Pool<'a> {
     waiting: VecDeque<u64>,
     admission: Admission,
     contended_until: Duration,
+    misses_spare_since: Option<Duration>,
     /// The source that alone receives for an idle process, and until when.
     head_start: Option<(usize, Duration)>,
     has_started: bool,
@@ -129,6 +132,8 @@ impl<'a> Pool<'a> {
             served_at: Duration::ZERO,
             has_lost_race: false,
         };
+        let processes = (0..options.processes).map(|_| Process::new(Duration::ZERO, 0));
+        let spare = Process { phase: DORMANT, ..Process::new(Duration::ZERO, 0) };
         Self {
             app,
             options,
@@ -137,11 +142,12 @@ impl<'a> Pool<'a> {
             unknown_tasks: TaskMetrics::default(),
             has_exclusive: app.tasks.iter().any(|it| !it.is_async),
             sources: app.sources.iter().map(|_| source()).collect(),
-            processes: (0..options.processes).map(|_| Process::new(Duration::ZERO, 0)).collect(),
+            processes: processes.chain([spare]).collect(),
             calls: BTreeMap::new(),
             waiting: VecDeque::new(),
             admission: Admission::new(app.tasks.len() > 1),
             contended_until: Duration::ZERO,
+            misses_spare_since: None,
             head_start: None,
             has_started: false,
             exits: 0,
@@ -357,6 +363,13 @@ impl<'a> Pool<'a> {
             };
             cause.into_iter().for_each(|cause| self.kill(slot, cause));
         }
+        let misses_spare = self.placement(now).misses_spare();
+        self.misses_spare_since = self.misses_spare_since.or(Some(now)).filter(|_| misses_spare);
+        let spare = &mut self.processes[self.options.processes].phase;
+        if *spare == DORMANT && self.misses_spare_since.is_some_and(|it| now >= it + SPARE_PATIENCE)
+        {
+            *spare = Phase::Absent(now);
+        }
         while let Some(&number) = self.waiting.front()
             && now >= self.calls[&number].since + WAIT_MAX
         {
@@ -364,7 +377,7 @@ impl<'a> Pool<'a> {
             let call = self.calls.remove(&number).expect("it waits");
             let source = &mut self.sources[call.source];
             (source.call_time, source.burst, source.has_lost_race) = (2 * PREFETCH, 0, true);
-            if !self.shares(&call) && self.processes.len() > 1 {
+            if !self.shares(&call) && self.options.processes > 1 {
                 self.contended_until = now + CONTENTION;
             }
             self.effects.push(Effect::Settle(number, Verdict::Return));
@@ -413,16 +426,12 @@ impl<'a> Pool<'a> {
             let may_race = has_room && self.head_start.is_none_or(|it| it.0 == at);
             let (wanted, burst) = if may_race { (idle.max(1), it.burst) } else { (0, 0) };
             let quick = (PREFETCH.as_nanos() / it.call_time.as_nanos().max(1)) as usize;
-            it.busy + wanted + (quick * self.processes.len()).max(burst).min(RECEIVED_AHEAD_MAX)
+            it.busy + wanted + (quick * self.options.processes).max(burst).min(RECEIVED_AHEAD_MAX)
         })
     }
 
     pub(super) fn ready_count(&self) -> usize {
         self.processes.iter().filter(|it| it.phase == Phase::Ready).count()
-    }
-
-    pub(super) fn has_started(&self) -> bool {
-        self.has_started
     }
 
     pub(super) fn metrics(&self) -> String {

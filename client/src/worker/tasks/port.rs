@@ -1,5 +1,5 @@
 //! What passes between a worker's rules and whoever runs its processes. Processes are numbered by their slot in the
-//! pool, and calls in the order in which they start.
+//! pool, which has one more than its size, and calls in the order in which they start.
 
 use crate::message::{Delivery, NewMessage};
 use queues::{SendOptions, Target};

@@ -143,7 +143,13 @@ impl<'a> Reconciler<'a> {
         }
         self.owner = Some(owner);
         let mut first_failure = None;
+        // What may replace a trigger has to exist before that goes.
+        let is_removal = |step: &Step| matches!(step, Step::Replace { new: None, .. });
+        steps.sort_by_key(is_removal);
         for step in steps {
+            if first_failure.is_some() && is_removal(&step) {
+                break;
+            }
             match self.take(step).await {
                 // One task's trouble does not keep the others from their schedules.
                 Err(Halt::Failed(what, error)) if !is_outage(error.kind()) => {
@@ -295,9 +301,10 @@ impl<'a> Reconciler<'a> {
             let done = match (trigger, &in_place) {
                 (Trigger::Schedule(settings), _) => {
                     let schedule = client.queue(queue).schedule(format!("{SCHEDULE_PREFIX}{task}"));
-                    let pause = async { if was_paused { schedule.pause().await } else { Ok(()) } };
-                    let (set, paused) = tokio::join!(biased; schedule.set(settings.clone()), pause);
-                    set.and(paused)
+                    match schedule.set(settings.clone()).await {
+                        Ok(()) if was_paused => schedule.pause().await,
+                        done => done,
+                    }
                 }
                 (Trigger::Subscription(topic, settings), Some(old)) => {
                     client.topic(topic).change(old.id, settings.clone()).await
@@ -336,9 +343,9 @@ impl<'a> Reconciler<'a> {
             set.await?;
             return remove.await;
         }
-        // The commands travel together, the deletion first, so that no tick comes from both schedules.
-        let (removed, set) = tokio::join!(biased; remove, set);
-        set.and(removed)
+        // No tick may come from both schedules.
+        remove.await?;
+        set.await
     }
 
     /// Leaves a note for `posthaste doctor` on a queue while a call waits there that no worker can run.

@@ -1,6 +1,6 @@
 //! Drives a `pool`: feeds it the messages of its queues and the events of its processes, and performs its effects.
 
-use super::app::{App, PoolOptions};
+use super::app::{App, PoolOptions, Subscriber};
 use super::marks::Problem;
 use super::metrics::Counted;
 use super::pool::{Effect, Pool};
@@ -21,7 +21,7 @@ use engine::limits::MESSAGES_PER_RECEIVE_MAX;
 use futures_core::Stream;
 use queues::{Settlement, Target};
 use std::collections::BTreeMap;
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -44,30 +44,28 @@ pub async fn serve(
     client: Client,
     app: &App,
     options: PoolOptions,
-    mut port: Port,
+    port: Port,
 ) -> Result<(), String> {
-    let observations = Mutex::default();
-    let mut reconciler =
-        Reconciler::new(&client, app, options.sets_up, port.commands.clone(), &observations);
+    let (observations, log) = (Mutex::default(), port.commands.clone());
+    let mut reconciler = Reconciler::new(&client, app, options.sets_up, log.clone(), &observations);
+    let driver = Driver::new(&client, app, options, port, &observations);
+    let mut is_loaded = driver.is_loaded.subscribe();
+    let reconciling = async {
+        // A version that cannot run must not take over from one that can.
+        let _has_ended = is_loaded.wait_for(|it| *it).await.is_err();
+        if let Err(text) = reconciler.set_up().await {
+            lock(&observations).failure = Some(text);
+            return pending().await;
+        }
+        let queues = Vec::from_iter(app.sources.iter().map(|it| &*it.queue)).join(", ");
+        let text = format!("serving {queues} with {} process(es)", options.processes);
+        let _logged = log.send(Command::Log(Severity::Info, text));
+        reconciler.keep_up().await
+    };
     tokio::select! {
         biased;
-        () = wait_for_stop(&mut port.events) => return Ok(()),
-        done = reconciler.set_up() => done?,
-    }
-    let queues = Vec::from_iter(app.sources.iter().map(|it| &*it.queue)).join(", ");
-    let text = format!("serving {queues} with {} process(es)", options.processes);
-    let _logged = port.commands.send(Command::Log(Severity::Info, text));
-    tokio::select! {
-        biased;
-        ended = Driver::new(&client, app, options, port, &observations).run() => ended,
-        never = reconciler.keep_up() => match never {},
-    }
-}
-
-async fn wait_for_stop(events: &mut mpsc::UnboundedReceiver<Event>) {
-    while let Some(Event::Inspect(reply)) = events.recv().await {
-        let problem = Some("waiting for the cluster");
-        let _awaited = reply.send(Status { problem, metrics: String::new() });
+        ended = driver.run() => ended,
+        never = reconciling => match never {},
     }
 }
 
@@ -93,7 +91,7 @@ struct Driver<'a> {
     pool: Pool<'a>,
     inlets: Vec<Inlet>,
     /// By source.
-    subscribers: Vec<Option<&'a str>>,
+    subscribers: Vec<Option<Subscriber<'a>>>,
     deferrals: Arc<DeferralSupport>,
     /// The calls that wait or run, each with its source.
     jobs: BTreeMap<u64, (usize, Job)>,
@@ -103,6 +101,10 @@ struct Driver<'a> {
     commits: (mpsc::UnboundedSender<CommitEvent>, mpsc::UnboundedReceiver<CommitEvent>),
     /// When a commit last warned that it waits.
     warned_at: Arc<Mutex<Option<Instant>>>,
+    /// Whether all processes have once been ready.
+    is_loaded: watch::Sender<bool>,
+    /// Until then it receives nothing.
+    is_set_up: bool,
     is_grace_over: watch::Sender<bool>,
     closing: Vec<JoinHandle<Result<(), WorkError>>>,
     failure: Option<String>,
@@ -153,6 +155,8 @@ impl<'a> Driver<'a> {
             outputs: Vec::new(),
             commits: mpsc::unbounded_channel(),
             warned_at: Arc::default(),
+            is_loaded: watch::Sender::new(false),
+            is_set_up: false,
             is_grace_over: watch::Sender::new(false),
             closing: Vec::new(),
             failure: None,
@@ -206,7 +210,12 @@ impl<'a> Driver<'a> {
     fn on_event(&mut self, event: Event) {
         let now = self.epoch.elapsed();
         match event {
-            Event::Ready(process) => self.pool.on_ready(process),
+            Event::Ready(process) => {
+                self.pool.on_ready(process);
+                if self.pool.ready_count() >= self.options.processes {
+                    self.is_loaded.send_replace(true);
+                }
+            }
             Event::Alive(process) => self.pool.on_alive(now, process),
             Event::Finished(process, end, outputs) => {
                 self.pool.on_finished(now, process, end, !outputs.is_empty());
@@ -219,7 +228,7 @@ impl<'a> Driver<'a> {
             Event::Inspect(reply) => {
                 let problems = [
                     (self.pool.is_stopping(), "stopping"),
-                    (!self.pool.has_started(), "loading the app"),
+                    (!*self.is_loaded.borrow(), "loading the app"),
                     (!lock(self.observations).is_connected(), "waiting for the cluster"),
                 ];
                 let problem = problems.iter().find(|it| it.0).map(|it| it.1);
@@ -232,7 +241,13 @@ impl<'a> Driver<'a> {
         self.last_number += 1;
         let delivery = &job.delivery;
         // A publisher does not choose the subscriber's task.
-        let task = self.subscribers[source].or(delivery.message.task());
+        let task = match self.subscribers[source] {
+            Some(Subscriber::Task(name)) => Some(name),
+            Some(Subscriber::Former) if delivery.topic().is_some() => {
+                Some(&*self.app.sources[source].queue)
+            }
+            _ => delivery.message.task(),
+        };
         let message = (delivery.message.id, delivery.attempt);
         self.pool.on_delivery(self.epoch.elapsed(), self.last_number, source, task, message);
         self.jobs.insert(self.last_number, (source, job));
@@ -248,6 +263,7 @@ impl<'a> Driver<'a> {
         self.pool.can_defer = self.deferrals.is_there();
         let mut observations = lock(self.observations);
         self.pool.delivery_limits.clone_from(&observations.delivery_limits);
+        self.is_set_up |= observations.is_connected();
         observations.failure.take().into_iter().for_each(|it| self.fail(it));
         if self.pool.is_grace_over(now) {
             self.is_grace_over.send_replace(true);
@@ -266,7 +282,7 @@ impl<'a> Driver<'a> {
         for (source, capacity) in self.pool.capacities(now).enumerate() {
             let first = self.app.sources[source].yields_to.map(|it| &self.inlets[it]);
             let is_due = first.is_none_or(|it| it.is_drained.load(Ordering::Relaxed));
-            let capacity = if is_due { capacity } else { 0 };
+            let capacity = if is_due && self.is_set_up { capacity } else { 0 };
             self.inlets[source]
                 .capacity
                 .send_if_modified(|it| std::mem::replace(it, capacity) != capacity);

@@ -18,7 +18,7 @@ pub async fn task_findings(client: &Client, queues: &[QueueInfo]) -> Vec<Finding
         if marks::is_former(&settings) && *leased == 0 {
             found.push(Soon.new_finding(
                 format!("calls wait in queue `{name}`, which their app no longer has"),
-                "start a worker that has their tasks with this queue in --queues, or delete the queue",
+                "start a worker that has their tasks with --no-setup and this queue in --queues, or delete the queue",
             ));
         } else if let Some(reason) = marks::problem(&settings) {
             found.push(Soon.new_finding(

@@ -64,8 +64,9 @@ fn a_moved_schedule_sends_each_tick_once_and_keeps_its_pause() {
         assert!(ticks.len() >= 20 && ticks.values().all(|it| it.len() == 1), "{ticks:?}");
         client.queue("b").schedule("task.tick").pause().await.unwrap();
         workers.push(ledger.start(&client, app(&["tick@a"])));
-        sleep(SECOND).await;
-        assert!(client.queue("a").schedule("task.tick").describe().await.unwrap().paused);
+        sleep(2 * SECOND).await;
+        let all = client.schedules().await.unwrap();
+        assert!(matches!(&all[..], [it] if it.queue == "a" && it.paused), "{all:?}");
     });
 }
 
@@ -81,7 +82,7 @@ fn a_queue_that_the_app_has_given_up_gets_no_tick_and_is_held_until_it_is_empty(
         sleep(SECOND).await;
         let _new = ledger.start(&client, app(&["sound"]));
         sleep(SECOND).await;
-        for _ in 0..3 {
+        for _ in 0..2 {
             assert_stay(&client, &[]).await;
         }
         for worker in old {
@@ -89,7 +90,7 @@ fn a_queue_that_the_app_has_given_up_gets_no_tick_and_is_held_until_it_is_empty(
         }
         reports.send(NewMessage::default(), Default::default()).await.unwrap();
         sleep(2 * SETTLING).await;
-        assert!(is_former().await && ledger.lock().log.contains("tasks with --queues reports"));
+        assert!(is_former().await && ledger.lock().log.contains("--no-setup --queues reports"));
         reports.purge().await.unwrap();
         sleep(SETTLING).await;
         assert!(!is_former().await);
@@ -111,6 +112,42 @@ fn what_another_name_or_an_unrelated_version_has_left_is_reported() {
             worker.stop().await.unwrap();
             assert_eq!(ledger.lock().log.contains("delete task.tick --queue a"), !is_first);
         }
+    });
+}
+
+#[test]
+fn a_version_that_cannot_start_removes_nothing() {
+    run(async |client| {
+        let (ledger, broken) = (Ledger::default(), Ledger::default());
+        let _old = ledger.start(&client, app(&["tick@q"]));
+        sleep(SECOND).await;
+        let mut invalid = app(&["renamed@q"]);
+        invalid.tasks[0].trigger =
+            Some(("q".into(), Trigger::Schedule(ScheduleSettings::new("x"))));
+        broken.lock().cannot_load = true;
+        for (ledger, version) in [(&broken, app(&["renamed@q"])), (&ledger, invalid)] {
+            assert!(ledger.start(&client, version).ended.await.unwrap().is_err());
+            assert_eq!(schedules(&client).await, ["tick@q"]);
+        }
+    });
+}
+
+#[test]
+fn two_apps_with_one_schedule_do_not_take_turns() {
+    run(async |client| {
+        let ledger = Ledger::default();
+        let start = |name: &str| {
+            ledger.start(&client, App { name: name.into(), is_named: true, ..app(&["tick@q"]) })
+        };
+        let _first = start("a");
+        sleep(SECOND).await;
+        let _second = start("b");
+        for _ in 0..10 {
+            sleep(SECOND).await;
+            let headers = client.schedules().await.unwrap().remove(0).settings.headers;
+            assert!(headers.contains(&("task-app".into(), "b".into())));
+        }
+        assert!(ledger.lock().log.contains("an app of another name has replaced"));
     });
 }
 

@@ -55,6 +55,24 @@ fn sound_calls_keep_flowing_behind_a_hundred_broken_ones_and_through_a_deploymen
 }
 
 #[test]
+fn async_calls_do_not_take_the_process_that_a_hanging_task_leaves_to_the_others() {
+    for (processes, beside) in [(2, "async hang"), (2, "async slow"), (4, "async slow")] {
+        run(async move |client| {
+            let (ledger, app) = (Ledger::default(), app(&["hang", "sound", beside]));
+            let _worker = ledger.start_with(&client, app, PoolOptions { processes, ..OPTIONS });
+            flow(&client, &["sound"], 2).await;
+            send(&client, "hang", 6).await;
+            let sent = flow(&client, &["sound", beside], 20).await;
+            sleep(3 * SECOND).await;
+            for (id, sent_at) in sent {
+                let wait = ledger.lock().starts.get(&id).map(|it| it[0] - sent_at.min(it[0]));
+                assert!(wait.is_some_and(|it| it < 3 * SECOND), "{processes} {beside}: {wait:?}");
+            }
+        });
+    }
+}
+
+#[test]
 fn a_thousand_async_calls_of_a_second_take_two_processes_a_few_seconds() {
     for (tasks, seconds) in [(&["async slow"][..], 3), (&["async slow", "sound"], 5)] {
         run(async move |client| {
@@ -95,8 +113,13 @@ fn under_an_operators_low_delivery_limit_a_broken_task_harms_no_other() {
             let _worker = ledger.start(&client, app(&["async slow", "sound", broken]));
             sleep(4 * SECOND).await;
             for (id, sent_at) in flow(&client, &["sound"], 30).await.into_iter().take(140) {
-                let wait = ledger.lock().starts[&id][0].saturating_duration_since(sent_at);
-                assert!(wait < 2 * SECOND, "{limit} {broken}: {wait:?}");
+                let records = ledger.lock();
+                let wait = records.starts.get(&id).map(|it| it[0] - sent_at.min(it[0]));
+                assert!(
+                    wait.is_some_and(|it| it < 2 * SECOND),
+                    "{limit} {broken}: {wait:?} {}",
+                    records.log
+                );
             }
             let dead = client.queue("dead").browse(None, 99).await.unwrap();
             assert!(!dead.is_empty() && dead.iter().all(|it| culprits.contains(&it.message.id)));

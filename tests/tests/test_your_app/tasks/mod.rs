@@ -110,7 +110,7 @@ impl Ledger {
             ledger: self.clone(),
             events: events.clone(),
             due: Vec::new(),
-            last_started: vec![0; options.processes],
+            last_started: vec![0; options.processes + 1],
         };
         drop(madsim_tokio::spawn(processes.run(commanded)));
         let (client, port) = (client.clone(), Port { commands, events: happened });
