@@ -7,7 +7,7 @@ import sys
 import uuid
 from datetime import datetime, time, timedelta
 from decimal import Decimal
-from typing import Any, Literal
+from typing import Any, Generic, Literal, TypedDict, TypeVar
 from zoneinfo import ZoneInfo
 
 import pydantic
@@ -76,6 +76,22 @@ class Color(enum.StrEnum):
     RED = "red"
 
 
+class Price(pydantic.BaseModel):
+    amount: Decimal
+
+
+class Shirt(TypedDict):
+    color: Color
+
+
+T = TypeVar("T")
+
+
+@dataclasses.dataclass
+class Page(Generic[T]):
+    items: list[T]
+
+
 class Session(pydantic.BaseModel):
     _user: int = 0
 
@@ -118,6 +134,9 @@ def annotated(app, annotation, seen):
         (int | Order | Item, Item(Size.SMALL)),
         (Order, ORDER),
         (Size | str, "s"),
+        (Created | dict[str, Any], {"id": 1}),
+        (Shirt, {"color": Color.RED}),
+        (Page[Size], Page([Size.SMALL])),
         (Literal[Size.SMALL], Size.SMALL),
         (Closed | Opened, Opened(1, "open")),
     ],
@@ -157,7 +176,8 @@ def test_the_unset_fields_of_a_model_stay_unset_and_generated_ones_keep_their_va
     patch = Patch(parts={7: Patch(name=None, parts=[Patch()])})
     patch.tags.append("added")
     annotated(app, Patch, seen := []).send(patch)
-    assert run_tasks(app) == 1 and (arrived := seen[0][0]) == patch
+    assert run_tasks(app) == 1 and seen[0][0] == patch
+    arrived = seen[0][0]
     parts = arrived, arrived.parts[7], arrived.parts[7].parts[0]
     assert [it.model_fields_set - {"id", "kind"} for it in parts] == [{"tags", "parts"}, {"name", "parts"}, set()]
 
@@ -195,6 +215,9 @@ def test_a_published_message_of_another_shape_is_rejected_with_its_field(app, cl
         (Refunded, '{"id": 1, "amount": 12345678901234567.89}', Refunded(1, Decimal("12345678901234567.89"))),
         (dict, '{"a": [0.1]}', {"a": [0.1]}),
         (Color, Color.RED, Color.RED),
+        (str, Color.RED, "red"),
+        (dict[Rank, int], {Rank.HIGH: 1}, {Rank.HIGH: 1}),
+        (Price, '{"amount": 12345678901234567.89}', Price(amount="12345678901234567.89")),
         (str | None, "hello", "hello"),
     ],
 )

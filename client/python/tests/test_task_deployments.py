@@ -149,6 +149,15 @@ def test_the_advice_for_the_subscription_of_an_earlier_name_works(client, worker
     assert command(*shlex.split(advice))[0] == 0
     until(lambda: len(client.topic("events").subscriptions()) == 1)
     assert "shop.audit.events" in command("topic", "show", "events")[1]
+    client.queue("audit.events").send('"left behind"')
+    worker("--no-setup", "--queues=audit.events", more=f"app._name = 'shop'\n{more}").expect("left behind")
+
+
+def test_a_renamed_package_takes_over_the_subscription_of_its_task(client, worker):
+    more = "app.task(print, name='audit', queue='jobs', topic='events', match={!r}); app._name = {!r}"
+    for version in [("#", "old"), ("eu.#", "new")]:
+        deploy(worker, more.format(*version)).kill()
+    assert [it["match"] for it in client.topic("events").subscriptions()] == ["eu.#"]
 
 
 def test_doctor_names_a_queue_that_the_app_has_left_with_calls(client, worker):

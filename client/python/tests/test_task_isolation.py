@@ -48,6 +48,8 @@ def test_a_hundred_calls_of_a_broken_task_delay_no_other(queue, worker, code):
         "other.options(group='g').follow_up('')",
         "broken.options(key='k').follow_up('')",
         "other.follow_up(object())",
+        "other.options(delay='-1s').follow_up('')",
+        "app.publish_follow_up('events', '', headers=5)",
         "[other.follow_up('') for _ in range(5_000)]",
     ],
 )
@@ -103,6 +105,14 @@ def test_a_call_is_not_blamed_for_the_time_that_another_has_taken(queue, worker,
     assert ("`wait` has blocked" in process.output()) == ("block" in culprit)
 
 
+def test_async_calls_do_not_use_up_each_others_time(queue, worker):
+    more = DEFAULTS + "async def compute():\n for _ in range(6): time.sleep(0.05); await asyncio.sleep(0)"
+    queue.send_many([call("brief", "compute()")] * 6)
+    worker(more=more)
+    until(lambda: counts(queue) == (0, 0, 0))
+    assert queue.describe()["dead_lettered_total"] == 0
+
+
 def test_a_timeout_within_a_task_does_not_end_the_threads_of_others(queue, worker):
     slow = "print('slow starts') or asyncio.to_thread(time.sleep, 3)"
     queue.send_many(
@@ -116,6 +126,18 @@ def test_a_timeout_within_a_task_does_not_end_the_threads_of_others(queue, worke
 def test_a_thread_does_not_outlive_the_time_limit_of_its_call_for_long(queue, worker):
     queue.send_many([call("brief", "print('pid', os.getpid(), '.') or asyncio.to_thread(time.sleep, 600)")])
     [pid] = worker(more=DEFAULTS).expect(r"pid (\d+) ")
+    until(lambda: has_ended(pid))
+
+
+def test_a_program_does_not_outlive_the_time_limit_of_its_async_call(queue, worker):
+    more = """
+async def start():
+    program = await asyncio.create_subprocess_exec(sys.executable, "-c", "import time; time.sleep(600)")
+    print("pid", program.pid, ".")
+    await program.wait()
+"""
+    queue.send_many([call("wait", "asyncio.sleep(600)"), call("brief", "start()")])
+    [pid] = worker("--grace=1h", more=DEFAULTS + more).expect(r"pid (\d+) ")
     until(lambda: has_ended(pid))
 
 

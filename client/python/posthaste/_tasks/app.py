@@ -10,7 +10,6 @@ from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator,
 from contextlib import contextmanager
 from datetime import date, time
 from decimal import Decimal
-from enum import Enum
 from pathlib import Path
 from typing import Any, Generic, ParamSpec, Self, TypedDict, TypeVar, Unpack, cast, overload
 from uuid import UUID
@@ -126,9 +125,11 @@ class App:
     def publish_follow_up(self, topic: str, body: object, **options: Unpack[SendOptions]) -> None:
         """Publishes a message if the current task succeeds, in one transaction with its acknowledgement."""
         follow_ups = self._follow_ups_of_current("publish_follow_up", topic)
-        call = TaskCall(running_call.get().name, topic, (body,), {}, dict(options.get("headers") or {}), topic=topic)
+        with _refusing_follow_up():
+            headers = dict(options.get("headers") or {})
+        call = TaskCall(running_call.get().name, topic, (body,), {}, headers, topic=topic)
         with within(self._send_hooks, call), _refusing_follow_up():
-            if isinstance(body, Enum) or not isinstance(body, str | bytes | bytearray | memoryview):
+            if not isinstance(body, str | bytes | bytearray | memoryview):
                 body = json.dumps(
                     flatten(body, is_complete=True), default=_as_text, separators=(",", ":"), allow_nan=False
                 )
@@ -194,7 +195,9 @@ class Task(Generic[P, R]):
         """A copy of the task that sends with these options."""
         other = copy.copy(self)
         other.queue, other._options = queue or self.queue, self._options | options
-        new_message("options", b"", other._options)
+        # Within a task, the error is left to `follow_up`, where it causes no retry.
+        if not running_call.get(None):
+            new_message("options", b"", other._options)
         if Connector.test_cluster:
             self._app._queues[other.queue] = None
         return other

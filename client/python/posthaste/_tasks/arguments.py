@@ -168,6 +168,13 @@ def _resolve(annotation: object, scope: dict[str, Any]) -> object:
 
 @functools.cache
 def _field_annotations(kind: type) -> dict[str, object]:
+    if typing.is_typeddict(kind):
+        module = vars(sys.modules.get(kind.__module__, sys))
+        try:
+            return typing.get_type_hints(kind, None, {**module, kind.__name__: kind})
+        except Exception:  # noqa: BLE001 - an annotation is any expression
+            return {}
+
     def scope(name: str) -> dict[str, Any]:
         owner = next(it for it in reversed(kind.__mro__) if name in vars(it).get("__dataclass_fields__", ()))
         nested = {name: it for name, it in vars(owner).items() if isinstance(it, type)}
@@ -192,6 +199,8 @@ def _is_restored(annotation: object, depth: int = 0) -> bool:
         issubclass(kind, Enum | set | frozenset) or dataclasses.is_dataclass(kind) or _is_model(kind)
     ):
         return True
+    if typing.is_typeddict(kind):
+        arguments = tuple(_field_annotations(kind).values())
     # An alias may refer to itself.
     return isinstance(kind, Enum) or depth < 4 and any(_is_restored(it, depth + 1) for it in arguments)
 
@@ -207,8 +216,8 @@ def _restore_argument(name: str, annotation: object, value: object, is_foreign: 
 def _restore(annotation: object, value: Any, is_foreign: bool) -> object:
     kind, arguments = _parts(annotation)
     if kind in (typing.Union, types.UnionType):
-        is_plain = value is None or type(value) in arguments and not is_foreign
-        return value if is_plain else _restore_member(arguments, value, is_foreign)
+        is_plain = not is_foreign and any(_parts(it)[0] is type(value) and not _is_restored(it) for it in arguments)
+        return value if is_plain or value is None else _restore_member(arguments, value, is_foreign)
     if is_foreign and kind in _FROM_TEXT:
         return _FROM_TEXT[kind](str(value))
     plain = _with_floats(value) if is_foreign else value
@@ -222,19 +231,25 @@ def _restore(annotation: object, value: Any, is_foreign: bool) -> object:
     if issubclass(kind, Enum):
         return kind(plain)
     if _is_model(kind):
-        return typing.cast(Any, kind).model_validate(plain, strict=False)
+        return typing.cast(Any, kind).model_validate(
+            _with_floats(value, if_exact=True) if is_foreign else value, strict=False
+        )
     if dataclasses.is_dataclass(kind):
-        fields = _field_annotations(kind)
+        variables = dict(zip(getattr(kind, "__parameters__", ()), arguments))
+        fields = {name: _bind(it, variables) for name, it in _field_annotations(kind).items()}
         _expect(dict, value)
         known = ((name, it) for name, it in value.items() if name in fields or not is_foreign)
         return kind(**{name: _restore_field(name, fields[name], it, is_foreign) for name, it in known})
+    if typing.is_typeddict(kind) and isinstance(value, dict):
+        fields = _field_annotations(typing.cast(type, kind))
+        return {name: _restore_field(name, fields.get(name), it, is_foreign) for name, it in value.items()}
     if is_foreign and kind is int and type(plain) is float and plain.is_integer():
         return int(value)
     if is_foreign and kind in _JSON_TYPES and (kind, type(value)) != (float, int):
         _expect(_JSON_TYPES[kind], plain)
     if isinstance(value, dict) and issubclass(kind, Mapping) and len(arguments) == 2:
         keys, values = arguments
-        if is_foreign and keys is int:
+        if is_foreign and isinstance(keys, type) and issubclass(keys, int):
             value = {int(key): it for key, it in value.items()}
         return {_restore(keys, key, is_foreign): _restore(values, it, is_foreign) for key, it in value.items()}
     if isinstance(value, list | tuple) and issubclass(kind, Iterable):
@@ -245,12 +260,21 @@ def _restore(annotation: object, value: Any, is_foreign: bool) -> object:
     return plain
 
 
-def _with_floats(value: Any) -> Any:
+def _with_floats(value: Any, if_exact: bool = False) -> Any:
     if isinstance(value, dict):
-        return {key: _with_floats(it) for key, it in value.items()}
+        return {key: _with_floats(it, if_exact) for key, it in value.items()}
     if isinstance(value, list):
-        return [_with_floats(it) for it in value]
-    return float(value) if isinstance(value, Decimal) else value
+        return [_with_floats(it, if_exact) for it in value]
+    is_float = isinstance(value, Decimal) and (not if_exact or Decimal(repr(float(value))) == value)
+    return float(value) if is_float else value
+
+
+def _bind(annotation: Any, variables: dict[object, object]) -> object:
+    """Replaces the type variables of a generic class in the annotation of its field."""
+    if isinstance(annotation, typing.TypeVar):
+        return variables.get(annotation, annotation)
+    free = getattr(annotation, "__parameters__", ()) if variables and typing.get_origin(annotation) else ()
+    return annotation[tuple(variables.get(it, it) for it in free)] if free else annotation
 
 
 def _restore_field(name: str, annotation: object, value: object, is_foreign: bool) -> object:

@@ -55,7 +55,7 @@ class Delivery(Protocol):
 def decode_call(app: App, name: str, message: Delivery) -> tuple[Task[..., Any], TaskCall]:
     if not (task := app._tasks.get(name)):
         raise UnknownTaskError.named(name)
-    is_event = bool(task._topic) and message.queue == task._subscriber_queue
+    is_event = bool(task._topic) and f".{message.queue}".endswith(f".{name}.events")
     try:
         args, kwargs = _decode_event(task, message.body) if is_event else _decode_arguments(message.body)
     except ZoneInfoNotFoundError as error:
@@ -168,7 +168,8 @@ def _decode_event(task: Task[..., Any], body: bytes) -> Arguments:
     annotation = task._parameters and task._parameters.first_annotation()
     if annotation in (bytes, bytes | None):
         return [body], {}
-    return [body.decode() if annotation in (str, str | None) else json.loads(body, parse_float=Decimal)], {}
+    is_text = annotation == str | None or isinstance(annotation, type) and issubclass(annotation, str)
+    return [body.decode() if is_text else json.loads(body, parse_float=Decimal)], {}
 
 
 def _decode_arguments(body: bytes) -> Arguments:

@@ -18,7 +18,7 @@ _HEARTBEAT_SECONDS = 0.25
 # A thread that outlasts its cancelled call by this long may hang.
 _THREAD_SECONDS_MAX = 0.5
 # A call is not to blame for exceeding a time limit if other calls have taken this much of it.
-_LOST_SHARE_MIN = 0.25
+_LOST_SHARE_MIN = 0.5
 
 
 class SharedLoop:
@@ -63,11 +63,15 @@ class SharedLoop:
     async def _run(self, request: Request, call: "_Call") -> None:
         result = None if call.is_cancelled else await self._execute(request, call)
         account, limit = call.account, getattr(result, EXCEEDED_SECONDS, None)
-        if limit and account.lost_seconds >= _LOST_SHARE_MIN * limit:
+        if limit and self._attribution.lost_seconds(account) >= _LOST_SHARE_MIN * limit:
             log.warning("call %s of %s is requeued: other calls have used up its time", request.id, request.task)
             result = None
         # A cancellation does not end the function that a call has given to a thread.
         is_cut_short = bool(limit) or call.is_cancelled
+        # Their own children end with this process.
+        for program in (programs := account.running_programs() if is_cut_short else []):
+            with contextlib.suppress(ProcessLookupError):
+                program.kill()
         if is_cut_short and account.threads:
             await asyncio.sleep(_THREAD_SECONDS_MAX)
         self._attribution.close(account)
@@ -76,7 +80,10 @@ class SharedLoop:
             # The answer lets the supervisor send a blocking call.
             self._loop.remove_reader(self._channel.socket)
             self._loop.stop()
-        result, spoils_process = None if call.is_cancelled else result, is_cut_short and bool(account.threads)
+        result, spoils_process = (
+            None if call.is_cancelled else result,
+            is_cut_short and bool(account.threads or programs),
+        )
         self._channel.finish(request, result, has_blocked=account.has_blocked, spoils_process=spoils_process)
 
     async def _execute(self, request: Request, call: "_Call") -> list[Output] | BaseException:

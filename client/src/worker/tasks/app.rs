@@ -85,10 +85,17 @@ pub(super) enum Subscriber<'a> {
 
 impl App {
     pub(super) fn subscriber_of(&self, queue: &str) -> Option<Subscriber<'_>> {
-        let is_own = |task: &&Task| matches!(&task.trigger, Some((own, Trigger::Subscription(..))) if own == queue);
-        let task = self.tasks.iter().find(is_own).map(|it| Subscriber::Task(&it.name));
-        let is_former = queue.ends_with(".events") && !self.queues.contains(queue);
-        task.or(is_former.then_some(Subscriber::Former))
+        let subscribers = self.tasks.iter().filter_map(|task| match &task.trigger {
+            Some((own, Trigger::Subscription(..))) => Some((&*task.name, own)),
+            _ => None,
+        });
+        if self.queues.contains(queue) {
+            return subscribers.filter(|it| it.1 == queue).map(|it| Subscriber::Task(it.0)).next();
+        }
+        // The app may have had another name.
+        let stem = format!(".{}", queue.strip_suffix(".events")?);
+        let named = subscribers.map(|it| it.0).filter(|name| stem.ends_with(&format!(".{name}")));
+        Some(named.max_by_key(|it| it.len()).map_or(Subscriber::Former, Subscriber::Task))
     }
 
     /// The most attempts of any task.

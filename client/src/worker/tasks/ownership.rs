@@ -243,11 +243,12 @@ impl<'a> Owner<'a> {
                 Vec::from_iter(own.iter().filter(|it| it.task == *task).map(|it| (*it).clone()));
             match wanted {
                 Some(new) if owned.contains(&new.queue) => {
+                    let mut foreign = survey.triggers.iter().filter(|it| !self.is_own(it));
+                    let foreign = foreign.find(|it| it.has_place_of(new));
+                    old.extend(foreign.cloned());
                     if let Some(other) = old.iter().find(|it| !may_move(&it.queue)) {
                         steps.push(Step::Warn(taken_warning(other)));
-                    } else if !self.is_starting
-                        && survey.triggers.iter().any(|it| !self.is_own(it) && it.has_place_of(new))
-                    {
+                    } else if foreign.is_some() && !self.is_starting {
                         steps.push(Step::Warn(conflict_warning(new)));
                     } else if !matches!(&old[..], [only] if only.is_as(new)) {
                         steps.push(Step::Replace { old, new: Some(new.clone()) });
@@ -255,7 +256,7 @@ impl<'a> Owner<'a> {
                 }
                 Some(_) => {}
                 None => {
-                    old.retain(|it| may_remove(&it.queue));
+                    old.retain(|it| may_remove(&it.queue) && !self.may_be_missed(it));
                     steps.extend((!old.is_empty()).then_some(Step::Replace { old, new: None }));
                 }
             }
@@ -268,6 +269,7 @@ impl<'a> Owner<'a> {
                     .claim(survey, &found.queue)
                     .is_none_or(|it| !replaced.contains(&it.version));
             match (owned.contains(&found.queue), &found.app) {
+                (true, Some(_)) if self.may_be_missed(found) => {}
                 (true, Some(_)) => {
                     steps.push(Step::Replace { old: vec![found.clone()], new: None })
                 }
@@ -325,6 +327,14 @@ impl<'a> Owner<'a> {
             && !self.wanted_here(&found.task).is_some_and(|it| it.has_place_of(found))
     }
 
+    /// Whether a version that has this trigger may still run, and could not undo its removal: a subscription would have
+    /// missed messages, and a schedule have lost its pause.
+    fn may_be_missed(&self, found: &Found) -> bool {
+        let is_contested =
+            self.seen.get(&found.queue).is_some_and(|it| it.1 < UNANSWERED_ROUNDS_MAX);
+        is_contested && (found.is_paused || matches!(found.trigger, Trigger::Subscription(..)))
+    }
+
     fn note_unchanged(&mut self, claims: &BTreeMap<String, Claim>) {
         let earlier = std::mem::take(&mut self.seen);
         for (queue, claim) in claims {
@@ -374,7 +384,7 @@ fn taken_warning(Found { queue, task, .. }: &Found) -> String {
 
 fn conflict_warning(Found { queue, task, .. }: &Found) -> String {
     format!(
-        "an app of another name has replaced the schedule of the task `{task}` on queue {queue}; give separate apps \
+        "an app of another name has taken over the task `{task}` on queue {queue}; give separate apps \
          their own queues"
     )
 }

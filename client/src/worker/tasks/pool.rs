@@ -32,6 +32,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 /// The spare process starts once it has been missed for this long.
 const SPARE_PATIENCE: Duration = Duration::from_millis(500);
+const DEFERRAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 const FAILED_STARTS_MAX: u32 = 5;
 /// While this many calls of a task wait for room for their follow-ups, its further calls are deferred.
 const BLOCKED_COMMITS_MAX: usize = 64;
@@ -90,9 +91,11 @@ struct Source {
 
 #[derive(Default, Debug)]
 struct TaskState {
-    /// Its last call blocked its event loop, or may have ended its process.
+    /// Its last call blocked its event loop, ran out of time beside others, or may have ended its process.
     runs_alone: bool,
     was_warned: bool,
+    /// When the log last said that its calls are deferred.
+    deferral_logged_at: Option<Duration>,
     blocked_commits: usize,
     metrics: TaskMetrics,
 }
@@ -228,6 +231,8 @@ impl<'a> Pool<'a> {
             self.on_blocking(task);
         } else if end.outcome == Outcome::Succeeded {
             self.tasks[task].runs_alone = false;
+        } else if end.outcome == Outcome::Interrupted && self.calls[&end.call].lost_at.is_none() {
+            self.tasks[task].runs_alone = true;
         }
         self.end(now, end.call, end.outcome, has_outputs, Duration::ZERO);
     }
@@ -523,7 +528,15 @@ impl Pool<'_> {
     fn defer(&mut self, now: Duration, number: u64) -> bool {
         let call = self.calls.remove(&number).expect("it waits");
         let delay = self.admission.deferral(now, &self.app.tasks[call.task].name);
-        self.tasks[call.task].metrics.count(Counted::Deferred);
+        let state = &mut self.tasks[call.task];
+        state.metrics.count(Counted::Deferred);
+        if state.deferral_logged_at.is_none_or(|it| now >= it + DEFERRAL_LOG_INTERVAL) {
+            state.deferral_logged_at = Some(now);
+            let (name, running) = (&self.app.tasks[call.task].name, state.metrics.running);
+            let text =
+                format!("deferring calls of `{name}` for other tasks, while {running} of them run");
+            self.log(Severity::Info, text);
+        }
         self.grow_burst(call.source, RECEIVED_AHEAD_MAX);
         self.effects.push(Effect::Settle(number, Verdict::Defer(delay)));
         true

@@ -147,7 +147,7 @@ fn two_apps_with_one_schedule_do_not_take_turns() {
             let headers = client.schedules().await.unwrap().remove(0).settings.headers;
             assert!(headers.contains(&("task-app".into(), "b".into())));
         }
-        assert!(ledger.lock().log.contains("an app of another name has replaced"));
+        assert!(ledger.lock().log.contains("an app of another name has taken over"));
     });
 }
 
@@ -186,7 +186,7 @@ fn a_subscription_follows_its_task() {
             if let Some(old) = worker.replace(ledger.start(&client, version(queue, pattern))) {
                 old.stop().await.unwrap();
             }
-            sleep(SECOND).await;
+            sleep(if queue.is_some() { SECOND } else { SETTLING }).await;
             ledger.lock().starts.clear();
             for subject in ["eu", "us"] {
                 let event = NewMessage::default()
@@ -203,6 +203,39 @@ fn a_subscription_follows_its_task() {
             let subscriptions = client.subscriptions(SubscriptionsOf::Cluster).await.unwrap();
             assert_eq!(subscriptions.len(), usize::from(queue.is_some()));
         }
+    });
+}
+
+#[test]
+fn a_restart_of_an_older_version_costs_no_message_and_no_pause() {
+    run(async |client| {
+        let (ledger, mut new) = (Ledger::default(), app(&["audit", "tick@q"]));
+        let queue = "audit.events".to_owned();
+        let trigger =
+            Trigger::Subscription("events".into(), SubscriptionSettings::to_queue(&queue));
+        new.tasks[0].trigger = Some((queue.clone(), trigger));
+        new.queues.insert(queue.clone());
+        new.sources.push(Source { queue, dead_letter: "dead".into(), yields_to: None });
+        let (_new, tick) = (ledger.start(&client, new), client.queue("q").schedule("task.tick"));
+        sleep(2 * SECOND).await;
+        tick.pause().await.unwrap();
+        let old = Ledger::default().start(&client, app(&["sound"]));
+        sleep(SECOND).await;
+        ledger.lock().starts.clear();
+        for _ in 0..40 {
+            client
+                .topic("events")
+                .publish(NewMessage::default(), Default::default())
+                .await
+                .unwrap();
+            sleep(SECOND).await;
+        }
+        old.stop().await.unwrap();
+        sleep(SETTLING).await;
+        assert!(tick.describe().await.unwrap().paused);
+        let records = ledger.lock();
+        let ticks = BTreeSet::from_iter(records.ticks.values().flatten());
+        assert_eq!(records.starts.keys().filter(|it| !ticks.contains(it)).count(), 40);
     });
 }
 

@@ -68,6 +68,7 @@ fn async_calls_do_not_take_the_process_that_a_hanging_task_leaves_to_the_others(
                 let wait = ledger.lock().starts.get(&id).map(|it| it[0] - sent_at.min(it[0]));
                 assert!(wait.is_some_and(|it| it < 3 * SECOND), "{processes} {beside}: {wait:?}");
             }
+            assert!(ledger.lock().log.contains("deferring calls of `hang`"));
         });
     }
 }
