@@ -242,12 +242,12 @@ async fn mixed_story(cluster: Cluster) -> Result<(), String> {
         sleep(SECOND).await;
     }
     sleep(20 * SECOND).await;
-    let results = client
-        .queue("results")
-        .receive(4_096, ReceiveMode::Take)
-        .await
-        .map_err(|it| it.to_string())?;
-    let mut done = Vec::from_iter(results.iter().map(|it| it.delivery.message.body.clone()));
+    let mut done = Vec::new();
+    while held(&client, "results").await > 0 {
+        let results = client.queue("results").receive(4_096, ReceiveMode::Take).await;
+        let results = results.map_err(|it| it.to_string())?;
+        done.extend(results.iter().map(|it| it.delivery.message.body.clone()));
+    }
     done.sort();
     sent.sort();
     assert_eq!(done, Vec::from_iter(sent.iter().map(|it| it.0.to_vec())));
