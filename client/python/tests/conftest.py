@@ -1,3 +1,5 @@
+import itertools
+import os
 import subprocess
 import sys
 import textwrap
@@ -55,8 +57,12 @@ def module(tmp_path):
 
 @pytest.fixture
 def worker(module, tmp_path):
+    versions = itertools.count(1)
+
     def start(*flags, more=""):
         (tmp_path / "new").write_text(TASKS + more)
+        # Cached bytecode would hide a change of equal length within one second.
+        os.utime(tmp_path / "new", (0, next(versions)))
         (tmp_path / "new").replace(tmp_path / "tasks.py")
         return module("posthaste", "worker", "tasks:app", "--processes=1", *flags)
 
