@@ -501,9 +501,11 @@ mod tests {
     use std::path::Path;
 
     /// The calls that no scenario makes, with the reason.
-    const EXEMPT: [(&str, &str); 3] = [
+    const EXEMPT: [(&str, &str); 5] = [
         ("wake_filter.rs", "it is no call to a cluster; every connection of a node awaits it"),
         ("typed.rs", "the simulated services of `embed` make them"),
+        ("tasks/serve.rs", "the simulated stories of `test_your_app::tasks` make it"),
+        ("worker/commit.rs", "`serve` makes it in those stories"),
         ("machine.rs", "only tests on real nodes make them"),
     ];
     /// Definitions and the gateway make these calls in simulated runs.
