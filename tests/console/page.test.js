@@ -69,7 +69,7 @@ test("redrive, give back, pause, limits and purge do what their confirmations sa
   await page.locator("tbody").getByRole("link", { name: "jobs", exact: true }).click();
   await lists(page, ".preview", ["a", "b", "c"]);
 
-  await confirm(page, "Limits", /with 3 messages/, "Change", { max_messages: "2", max_age_ms: "1.5 h", max_deliveries: "5" });
+  await confirm(page, "Settings", /with 3 messages/, "Change", { max_messages: "2", max_age: "1.5 h", max_deliveries: "5" });
   await lists(page, ".preview", ["b", "c"]);
   assert.equal((await describe("jobs")).max_age_ms, 5_400_000);
 
@@ -80,9 +80,9 @@ test("redrive, give back, pause, limits and purge do what their confirmations sa
   assert.deepEqual(await cluster.receive("jobs"), []);
   await confirm(page, "Resume", /with 2 messages/, "Resume");
 
-  await confirm(page, "Purge", /Purge 2 messages from “jobs”/, "Cancel");
+  await confirm(page, "Purge", /Purge 2 messages and 1 dropped message from “jobs”/, "Cancel");
   assert.equal((await cluster.receive("jobs")).length, 2);
-  await confirm(page, "Purge", /Purge 2 messages from “jobs”/, "Purge");
+  await confirm(page, "Purge", /Purge 2 messages and 1 dropped message from “jobs”/, "Purge");
   await says(page, "#done", /Purged 2 messages/);
   assert.deepEqual((await cluster.call("GET /queues/jobs/messages")).messages, []);
 });
@@ -165,6 +165,7 @@ test("a secured cluster asks for a pass, and shows what its holder may see", asy
   t.after(() => secured.stop());
   const shop = await secured.addUser("shop", "--browse", "orders", "--receive", "orders");
   const night = await secured.addUser("night", "--observe");
+  await secured.addUser("keys", "--write-key", "config/*");
   await Promise.all([secured.send("orders", "boots"), secured.send("wages", "secret")]);
   const page = await open(t, `${secured.url}/#queue=orders`, { ignoreHTTPSErrors: true });
   const signIn = (token) => page.fill("#token", token).then(() => press(page, "Sign in"));
@@ -174,9 +175,11 @@ test("a secured cluster asks for a pass, and shows what its holder may see", asy
 
   await signIn(secured.token);
   await holds(page, secured, "orders", () => secured.call("POST /queues/orders/receive?lease=1h", "", shop), /by shop at/);
-  await lists(page, "#settings button", ["Send", "Pause", "Limits", "Redrive", "Purge", "Delete queue"]);
+  await lists(page, "#settings button", ["Send", "Pause", "Settings", "Redrive", "Purge", "Delete queue"]);
   await says(page, "#receivers", /shop at 127.0.0.1:\d+\s+1 leased/);
-  await lists(page, ".user :is(h3, .tag, dt, code)", ["night", "observes", "shop", "Receive from", "orders", "Browse", "orders"]);
+  await lists(page, ".user :is(h3, .tag, dt, code)",
+    ["keys", "Write keys", "config/*", "night", "observes", "shop", "Receive from", "orders", "Browse", "orders"]);
+  await says(page, "#users", /posthaste user add NAME.*posthaste user remove NAME/);
   await isTidy(page);
   await signOut();
 

@@ -24,7 +24,9 @@ test("a schedule shows why it is blocked, and can be paused and deleted", async 
   await cluster.call("PUT /queues/reports/schedules/pulse", { cron: "* * * * * *", tz: "Europe/Berlin" });
   const page = await open(t, "reports", PHONE);
   await says(page, "#schedules", /pulse.*Europe\/Berlin.*next at [^;]*:\d\d [A-Z]{3}.*Blocked: /s);
+  await says(page, "#health", /schedule pulse of queue reports is blocked.*posthaste schedule list/is);
   await isTidy(page);
+  await confirm(page, "Delete queue", /“reports” with 0 messages and 1 schedule\?/, "Cancel");
   await confirm(page, "Pause schedule", /pulse/, "Pause");
   await lists(page, "#schedules .tag", ["paused"]);
   await confirm(page, "Delete schedule", /pulse/, "Delete");
@@ -76,14 +78,15 @@ test("a dialog says what is wrong and keeps its input, and a send whose answer i
   };
   await press(page, "New queue");
   await submit("Create", { queue: "taken" }, /taken.*exists/);
-  await page.getByText("Limits and dead letters").click();
+  await submit("Create", { queue: "  " }, /only spaces/);
+  await page.locator("dialog summary").click();
   await page.check("[name=grouped]");
-  await submit("Create", { queue: "made", max_age_ms: "soon" }, /Age: “soon” is not a number with one of the units/);
-  await submit("Create", { max_age_ms: "2 h", first_ms: "1 s" }, /both the first and the longest/);
+  await submit("Create", { queue: "made ", max_age: "soon" }, /max_age: soon is not a duration/i);
+  await submit("Create", { max_age: "2 h", backoff: "1m..1s" }, /initial delay exceeds the maximum/);
   await isTidy(page);
-  await submit("Create", { max_ms: "1 min" });
-  await says(page, "#settings", /Limits: age 2 h. Redeliveries back off from 1 s to 1 min/);
-  await confirm(page, "Limits", /“made”/, "Change", { first_ms: "", max_ms: "" });
+  await submit("Create", { backoff: "1 s..1 min" });
+  await lists(page, "#settings .fields :is(dt, dd)", ["Grouped", "on", "Max age", "2 h", "Backoff", "1 s..1 min"]);
+  await confirm(page, "Settings", /“made”/, "Change", { backoff: "" });
   const { grouped, max_age_ms, backoff } = await cluster.call("GET /queues/made");
   assert.deepEqual([grouped, max_age_ms, backoff], [true, 7_200_000, null]);
 
@@ -102,7 +105,7 @@ test("a dialog says what is wrong and keeps its input, and a send whose answer i
   await press(page, "Send");
   await page.getByText("Headers and options").click();
   const [sent] = await Promise.all([page.waitForRequest(/batch/), submit("Send", { priority: "9", ttl: "1 h" })]);
-  assert.deepEqual(sent.postDataJSON().messages, [{ body: "", headers: [], ttl: "1h", priority: 9 }]);
+  assert.deepEqual(sent.postDataJSON().messages, [{ body: "", headers: [], ttl: "1 h", priority: 9 }]);
 });
 
 test("a dead letter says why, when and where it failed, and is redriven or deleted alone", async (t) => {
@@ -200,19 +203,23 @@ test("dropped messages are shown with their causes, and can be restored and disc
   await openRow(page, "boots");
   await lists(page, "#dropped pre", ["<b>boots</b>"]);
   await isTidy(page);
-  await confirm(page, "Restore all", /dropped for rejected/, "Restore");
+  await confirm(page, "Restore all", /1 dropped message with the cause rejected/, "Restore");
   await lists(page, "#messages .preview", ["<b>boots</b>"]);
 
-  await press(page, "Limits");
-  await page.getByLabel("Reject sends at a size limit").check();
-  await page.getByLabel("Keep dropped messages").fill("7 d");
+  await press(page, "Settings");
+  await page.selectOption("[name=overflow]", "reject");
+  await page.fill("[name=keep_dropped]", "7 d");
   await page.fill("[name=max_messages]", "3");
   await press(page.locator("dialog"), "Change");
-  await says(page, "#settings", /Sends are rejected at a size limit. Dropped messages are kept for 7 d/);
+  await says(page, "#settings", /Overflow\s+reject\s+Keep dropped\s+7 d/);
   await page.getByLabel("Cause").selectOption("");
   await confirm(page, "Restore all", /21 dropped messages/, "Restore");
-  await says(page, "#done", /^Restored 2 messages; .* is full/);
+  await says(page, "#done", /^Restored 2 messages, and left the others: .* is full/);
   await says(page, "#dropped", /^19 dropped/);
+  await press(page, "Restore all");
+  await press(page.locator("dialog"), "Restore");
+  await says(page, "#failure", /^Nothing was restored: .* is full; receive messages, or raise the limit/);
+  await press(page.locator("dialog"), "Close");
   await confirm(page, "Discard all", /19 dropped messages/, "Discard");
   await lists(page, "#dropped *", []);
 });

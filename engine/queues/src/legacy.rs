@@ -201,5 +201,7 @@ old_rules! {
         key_clock_has_no_timer,
         /// The calls of all tasks in a queue share their deduplication keys.
         tasks_share_keys,
+        /// A dropped message stays a recent loss after it is restored or discarded.
+        losses_are_never_resolved,
     }
 }

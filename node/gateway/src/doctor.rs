@@ -62,7 +62,7 @@ pub enum Urgency {
 impl Urgency {
     /// A finding of this urgency: what is wrong, and how to fix it.
     fn new_finding(self, what: String, remedy: impl Into<String>) -> Finding {
-        Finding { urgency: self, what, remedy: remedy.into() }
+        Finding { urgency: self, what, remedy: remedy.into(), subject: None }
     }
 
     pub fn name(self) -> &'static str {
@@ -79,9 +79,22 @@ pub struct Finding {
     pub urgency: Urgency,
     pub what: String,
     pub remedy: String,
+    pub subject: Option<Subject>,
+}
+
+/// The one queue that a finding is about.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Subject {
+    pub queue: String,
+    /// What all queues with such a finding have in common. It follows their number, as in "16 queues have dead letters".
+    pub group: &'static str,
 }
 
 impl Finding {
+    fn of_queue(self, queue: &str, group: &'static str) -> Self {
+        Self { subject: Some(Subject { queue: queue.to_owned(), group }), ..self }
+    }
+
     fn with_cause(self, cause: &dyn Display) -> Self {
         Self { what: format!("{}: {cause}", self.what), ..self }
     }
@@ -492,7 +505,8 @@ pub fn dead_letter_finding(name: &str, dead_letter: Option<&str>, count: u64) ->
     let what = format!(
         "{count} message(s) of `{name}` were rejected or used up their deliveries, and were moved to `{dead}`"
     );
-    Some(Later.new_finding(what, format!("see why: `posthaste browse {}`", quoted(dead))))
+    let finding = Later.new_finding(what, format!("see why: `posthaste browse {}`", quoted(dead)));
+    Some(finding.of_queue(name, "have dead letters"))
 }
 
 /// Checks the security status of the nodes that reported one.

@@ -8,7 +8,7 @@ const ID_PREFIX_BYTES_MIN: usize = 8;
 /// Whether the message contains `text`, which is in lower case.
 #[must_use]
 pub fn is_match(Stored { message, .. }: &Stored, failure: Option<&Failure>, text: &str) -> bool {
-    let contains = |part: &str| part.to_ascii_lowercase().contains(text);
+    let contains = |part: &str| part.to_lowercase().contains(text);
     let has = |part: &str| contains(part) || unescaped_strings(part).any(|it| contains(&it));
     (text.len() >= ID_PREFIX_BYTES_MIN && message.id.to_string().starts_with(text))
         || has(&message.from)

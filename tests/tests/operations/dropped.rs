@@ -206,3 +206,20 @@ fn an_eviction_is_a_loss_of_its_queue() {
     let loss = losses.find(|it| it.cause == queues::LossCause::Evicted).expect("a loss");
     assert_eq!((loss.name.as_str(), loss.count), ("q", 5));
 }
+
+#[test]
+fn a_restored_or_discarded_message_is_no_recent_loss_from_level_11_on() {
+    for (level, expected) in [(10, [vec![2], vec![2]]), (11, [vec![1], vec![]])] {
+        let mut it = Subject::at(level, |_| ());
+        it.send_each([plain(), plain()]);
+        let leases = it.receive(2).1;
+        it.act("q", Action::Reject { leases, reason: "malformed".into() });
+        let restore = Action::RestoreDropped { filter: Box::default(), places: vec![0] };
+        let found = [restore, Action::DiscardDropped(Box::default())].map(|action| {
+            it.act("q", action);
+            Vec::from_iter(it.queues.feeder.machine.recent_losses().map(|it| it.count))
+        });
+        assert_eq!(found, expected);
+        assert_eq!(it.queues.feeder.machine.loss_totals().map(|it| it.1).sum::<u64>(), 2);
+    }
+}

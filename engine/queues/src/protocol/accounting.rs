@@ -176,7 +176,7 @@ pub struct Loss {
     pub cause: LossCause,
     /// The queue or topic. It may not exist any more.
     pub name: String,
-    /// The number of messages from `first` to `last`.
+    /// The number of messages from `first` to `last`. Since level 11, without those that were restored or discarded.
     pub count: u64,
     /// When the count began, in UTC.
     pub first: Hlc,

@@ -8,7 +8,7 @@
 //!
 //! No step of a schedule, the other command of a leader, begins with 0.
 
-use super::accounting::RemovalCause;
+use super::accounting::{LossCause, RemovalCause};
 use super::failure::FailureCause;
 use super::invalid::{Invalid, check_millis};
 use super::message::Receipt;
@@ -62,6 +62,15 @@ impl DropCause {
             Self::IdleQueue => "idle_queue",
             Self::Missed => "missed",
             _ => self.as_removal().name(),
+        }
+    }
+
+    /// The loss that is reported for its queue.
+    pub(crate) fn as_loss(self) -> Option<LossCause> {
+        match self {
+            Self::IdleQueue => Some(LossCause::IdleQueue),
+            Self::Missed => None,
+            _ => self.as_removal().as_loss(),
         }
     }
 

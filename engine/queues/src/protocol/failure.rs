@@ -85,7 +85,7 @@ impl fmt::Display for FailureCause {
             Self::Rejected { reason: None } => "it was rejected without a reason",
             Self::Nacked { reason: None } => "it was nacked without a reason",
             Self::LeaseExpired => "its lease expired",
-            Self::Expired => "it exceeded the maximum age",
+            Self::Expired => "its time to live or its queue's maximum age ended",
             Self::LimitLowered => "the limit of deliveries was lowered while it was delayed",
         })
     }

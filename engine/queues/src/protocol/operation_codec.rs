@@ -298,7 +298,10 @@ impl Inquiry {
     pub(crate) fn version(&self) -> u8 {
         let has_grown = matches!(
             self,
-            Self::DescribeInDetail { .. } | Self::Schedules { .. } | Self::Schedule { .. }
+            Self::DescribeInDetail { .. }
+                | Self::Schedules { .. }
+                | Self::Schedule { .. }
+                | Self::BlockedSchedules
         );
         if has_grown { INQUIRY_VERSION_OF_LEVEL_10 } else { INQUIRY_VERSION }
     }

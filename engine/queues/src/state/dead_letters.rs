@@ -10,9 +10,14 @@ use crate::store::key::MessageKey;
 use crate::store::message::{QueueId, Slot};
 use crate::store::messages::Messages;
 use crate::store::table::Table;
+use alloc::collections::BTreeMap;
 
 #[derive(Default, Debug)]
-pub(crate) struct DeadLetterIndex(Table<Slot>);
+pub(crate) struct DeadLetterIndex {
+    by_id: Table<Slot>,
+    /// Their number by the queue in which they failed and the one that holds them, with purged ones until they are freed.
+    counts: BTreeMap<(QueueId, QueueId), u64>,
+}
 
 /// The key that a dead letter would have if it had been sent to `queue`. It is indexed under the one for its own queue.
 fn dedup_key_in_queue(
@@ -42,12 +47,15 @@ impl DeadLetterIndex {
             queues[id].weak_references += u64::from(is_weak);
             queues.increment_ref_count(id);
         }
+        if let Some(source) = messages.dead_letter_source(slot) {
+            *self.counts.entry((source, queue)).or_default() += 1;
+        }
         if !is_indexed(messages, queues, slot, queue) {
             return;
         }
         let hash_of =
             |slot: &Slot| dedup_key_in_queue(messages, queues, *slot, messages[*slot].queue).hash();
-        self.0.insert(hash_of(&slot), slot, hash_of);
+        self.by_id.insert(hash_of(&slot), slot, hash_of);
     }
 
     /// Removes a dead letter as it leaves `queue`.
@@ -63,11 +71,16 @@ impl DeadLetterIndex {
             queues[id].weak_references -= u64::from(is_weak);
             queues.release(id);
         }
+        if let Some(pair) = messages.dead_letter_source(slot).map(|source| (source, queue)) {
+            let count = self.counts.remove(&pair).expect("dead letters are counted");
+            self.counts.extend((count > 1).then_some((pair, count - 1)));
+        }
         if !is_indexed(messages, queues, slot, queue) {
             return;
         }
-        let found =
-            self.0.find_entry(dedup_key_in_queue(messages, queues, slot, queue).hash(), |other| {
+        let found = self
+            .by_id
+            .find_entry(dedup_key_in_queue(messages, queues, slot, queue).hash(), |other| {
                 *other == slot
             });
         found.expect("each dead letter is in the table").remove();
@@ -80,7 +93,7 @@ impl DeadLetterIndex {
         queues: &'a Catalog,
         key: MessageKey,
     ) -> impl Iterator<Item = Slot> {
-        let candidates = self.0.candidates(key.hash()).copied();
+        let candidates = self.by_id.candidates(key.hash()).copied();
         candidates.filter(move |&it| {
             let has_key_in = |queue| dedup_key_in_queue(messages, queues, it, queue) == key;
             let is_match = has_key_in(messages[it].queue);
@@ -92,14 +105,21 @@ impl DeadLetterIndex {
 
     pub(crate) fn contains(&self, messages: &Messages, queues: &Catalog, slot: Slot) -> bool {
         let key = dedup_key_in_queue(messages, queues, slot, messages[slot].queue);
-        self.0.find(key.hash(), |other| *other == slot).is_some()
+        self.by_id.find(key.hash(), |other| *other == slot).is_some()
+    }
+
+    /// How many messages of `source` are in its dead-letter queue.
+    pub(crate) fn count_from(&self, queues: &Catalog, source: QueueId) -> u64 {
+        let Some(holder) = queues[source].dead_letter else { return 0 };
+        self.counts.get(&(source, holder)).map_or(0, |it| queues[holder].len().min(*it))
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.by_id.len()
     }
 
     pub(crate) fn discard(self, garbage: &mut Garbage) {
-        self.0.discard(garbage);
+        self.by_id.discard(garbage);
+        garbage.add(self.counts);
     }
 }

@@ -39,6 +39,15 @@ impl Losses {
         (loss.count, loss.last) = (loss.count.saturating_add(count), now);
     }
 
+    /// Takes a message that was dropped at this time out of its queue's count, though not out of the total.
+    pub(crate) fn resolve(&mut self, cause: LossCause, name: &str, dropped_at: Hlc) {
+        self.by_cause[cause as usize].1.retain_mut(|it| {
+            let is_counted = it.name == name && it.first <= dropped_at;
+            it.count = it.count.saturating_sub(is_counted.into());
+            !is_counted || it.count > 0
+        });
+    }
+
     /// Stops naming a queue or topic that a command has deleted, since no remedy applies to it any more.
     pub(crate) fn forget(&mut self, name: &str, is_topic: bool) {
         for (_, recent) in self.by_cause.iter_mut().chain([&mut self.evicted]) {

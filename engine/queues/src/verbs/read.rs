@@ -40,6 +40,8 @@ pub struct Summary<'a> {
     pub expired_leases_total: u64,
     /// The groups whose first message is leased or delayed, so that the others wait.
     pub blocked_groups: u64,
+    /// Its messages that are in its dead-letter queue now.
+    pub dead_letters: u64,
 }
 
 impl Summary<'_> {
@@ -72,6 +74,7 @@ impl State {
     }
 
     fn summary(&self, queue: QueueId) -> Summary<'_> {
+        let dead_letters = self.dead_letters.count_from(&self.queues, queue);
         let queue = &self.queues[queue];
         let buffered = queue.buffer.map_or(0, |buffer| self.queues[buffer].delayed);
         Summary {
@@ -91,6 +94,7 @@ impl State {
             acknowledged_total: queue.history.acknowledged_total,
             expired_leases_total: queue.history.expired_leases_total,
             blocked_groups: queue.groups.as_ref().map_or(0, |groups| groups.blocked_count()),
+            dead_letters,
         }
     }
 

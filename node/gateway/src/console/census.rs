@@ -23,12 +23,11 @@ pub(super) struct Row {
     pub(super) delayed: u32,
     /// The low 32 bits of the total of sent messages, which are enough to compute rates.
     pub(super) sent: u32,
-    pub(super) dead_lettered_total: u64,
     pub(super) oldest_millis: Option<NonZeroU64>,
     pub(super) paused: bool,
     pub(super) grouped: bool,
     pub(super) takes_dead_letters: bool,
-    /// The number of messages in this queue's dead-letter queue.
+    /// The number of its messages that are in its dead-letter queue.
     pub(super) dead_letters: u32,
     /// The inflow and the outflow, in messages per second.
     pub(super) rates: [f32; 2],
@@ -39,7 +38,7 @@ impl Row {
         self.available + self.leased + self.delayed
     }
 
-    pub(super) fn name_range(&self) -> Range<usize> {
+    fn name_range(&self) -> Range<usize> {
         self.start..self.start + usize::from(self.name_len)
     }
 }
@@ -47,7 +46,7 @@ impl Row {
 /// The counters of all queues, sorted by name.
 #[derive(Default)]
 pub(super) struct QueueStatsSample {
-    pub(super) names: String,
+    names: String,
     pub(super) rows: Vec<Row>,
 }
 
@@ -80,7 +79,7 @@ impl QueueStatsSample {
         row.leased = queue.leased as u32;
         row.delayed = queue.delayed as u32;
         row.sent = queue.sent_total as u32;
-        row.dead_lettered_total = queue.dead_lettered_total;
+        row.dead_letters = queue.dead_letters as u32;
         row.oldest_millis =
             queue.oldest.and_then(|oldest| NonZeroU64::new(timeline.utc(oldest).millis()));
         (row.paused, row.grouped) = (queue.paused, queue.grouped);
@@ -111,7 +110,7 @@ impl QueueStatsSample {
         self.rows.binary_search_by(|row| self.name(row).cmp(name)).ok()
     }
 
-    /// Sets each row's count of dead letters, and marks the rows that are dead-letter queues.
+    /// Marks the rows that are dead-letter queues.
     pub(super) fn link_dead_letters(&mut self) {
         let mut last = 0;
         for at in 0..self.rows.len() {
@@ -121,7 +120,6 @@ impl QueueStatsSample {
             let guessed = [last, at + 1, last + 1].into_iter().find(is_it);
             let Some(found) = guessed.or_else(|| self.find(name)) else { continue };
             self.rows[found].takes_dead_letters = true;
-            self.rows[at].dead_letters = self.rows[found].message_count();
             last = found;
         }
     }

@@ -37,17 +37,17 @@ fn is_same_ignoring_numbers(a: &Finding, b: &Finding) -> bool {
             *before == "node" || !is_figure(before) && !is_figure(word)
         })
     }
-    a.remedy == b.remedy && words_without_numbers(&a.what).eq(words_without_numbers(&b.what))
+    a.subject == b.subject && words_without_numbers(&a.what).eq(words_without_numbers(&b.what))
 }
 
-/// Findings for the queues whose dead-letter queue is not empty.
+/// Findings for the queues that have messages in their dead-letter queue.
 pub(super) fn dead_letter_findings(census: &QueueStatsSample) -> Vec<Finding> {
     let rows = census.rows.iter().filter(|row| row.dead_letters > 0);
     let found = rows.filter_map(|row| {
         let (name, dead_letter) = (census.name(row), census.dead_letter_queue_name(row)?);
         // Backticks mark the command to run, so a queue name that contains one could inject a command.
         let is_plain = !name.contains('`') && !dead_letter.contains('`');
-        doctor::dead_letter_finding(name, is_plain.then_some(dead_letter), row.dead_lettered_total)
+        doctor::dead_letter_finding(name, is_plain.then_some(dead_letter), row.dead_letters.into())
     });
     found.take(DEAD_LETTER_FINDINGS_MAX).collect()
 }
@@ -111,10 +111,12 @@ fn findings(timeline: &Timeline, view: &ClusterView, observed: &HealthChecks) ->
         }
     }
     all.sort_by_key(|(finding, _)| finding.urgency);
-    let dated = all.into_iter().map(|(Finding { urgency, what, remedy }, since)| DatedFinding {
-        urgency,
-        finding: what,
-        remedy,
+    let dated = all.into_iter().map(|(it, since)| DatedFinding {
+        urgency: it.urgency,
+        finding: it.what,
+        remedy: it.remedy,
+        group: it.subject.as_ref().map(|it| it.group.to_owned()),
+        queue: it.subject.map(|it| it.queue),
         since_millis: since.millis,
         is_since_exact: since.is_exact,
     });
@@ -176,11 +178,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_finding_keeps_its_date_while_its_figures_change() {
+    fn a_finding_keeps_its_date_while_its_figures_and_remedy_change() {
         let lacks = |node, count| Finding {
             urgency: Urgency::Soon,
             what: format!("node {node} lacks {count} entries"),
-            remedy: String::new(),
+            remedy: format!("wait for {count}"),
+            subject: None,
         };
         let mut findings = Findings::default();
         findings.update(vec![lacks(1, 20_000)], 5);

@@ -44,7 +44,7 @@ impl Query {
         })?;
         Ok(Self {
             rights,
-            search: asked.text("search").unwrap_or_default().to_ascii_lowercase(),
+            search: asked.text("search").unwrap_or_default().to_lowercase(),
             sort,
             reverse: asked.flag("reverse")?,
             offset: asked.number("offset", 0..=u32::MAX)?.unwrap_or(0) as usize,
@@ -136,8 +136,7 @@ impl Listing {
     }
 
     fn select(&self, query: &Query, rates: &Rates) -> QueuePage {
-        let QueueStatsSample { names, rows } = &self.census;
-        let folded = (!query.search.is_empty()).then(|| names.to_ascii_lowercase());
+        let (rows, search) = (&self.census.rows, &query.search);
         let (mut total, mut sum, mut found) = (0, QueueStats::default(), Vec::new());
         for (at, row) in
             rows.iter().enumerate().filter(|(_, it)| query.can_see_queue(self.census.name(it)))
@@ -145,7 +144,7 @@ impl Listing {
             total += 1;
             add(&mut sum, row);
             sum.dead_letters += if row.takes_dead_letters { row.message_count().into() } else { 0 };
-            if folded.as_ref().is_none_or(|names| names[row.name_range()].contains(&query.search)) {
+            if search.is_empty() || self.census.name(row).to_lowercase().contains(search) {
                 let weight = self.sort_key(at, query);
                 found.push((if query.reverse { weight } else { !weight }, at));
             }

@@ -36,6 +36,8 @@ pub struct DatedFinding {
     pub urgency: Urgency,
     pub finding: String,
     pub remedy: String,
+    pub queue: Option<String>,
+    pub group: Option<String>,
     pub since_millis: u64,
     pub is_since_exact: bool,
 }

@@ -22,6 +22,7 @@ const VIEWS_MAX: usize = 1_024;
 const STARTUP_GRACE_MILLIS: u64 = 2_000;
 /// A shorter period without a leader is normal during an election, and is not reported as a separate event.
 const LEADERLESS_MILLIS_MIN: u64 = 1_000;
+const FIRST_CONTACT_MILLIS_MAX: u64 = 2_000;
 
 /// The cluster's time, or the node's wall clock while that is unknown.
 pub(super) fn cluster_time_millis(now: Now, replica: &Replica<Queues>) -> u64 {
@@ -75,7 +76,25 @@ impl Timeline {
         {
             self.moments.remove(0);
         }
+        self.excuse_first_contacts(&moment);
         self.moments.push(moment);
+    }
+
+    /// A new leader and a follower count as unreachable until they first hear from each other. That is no outage.
+    fn excuse_first_contacts(&mut self, next: &TimedView) {
+        let leader = leader_and_term(&next.view);
+        let before = self.moments.iter().rposition(|it| leader_and_term(&it.view) != leader);
+        let Some([before, since @ ..]) = before.map(|at| &mut self.moments[at..]) else { return };
+        let is_new = |it: &TimedView| next.at_millis < it.at_millis + FIRST_CONTACT_MILLIS_MAX;
+        if leader.is_none() || !since.first().is_some_and(is_new) {
+            return;
+        }
+        for it in since.iter_mut().flat_map(|it| &mut it.view.nodes) {
+            let is_live = [&*before, next].iter().all(|at| !is_unreachable(&at.view, it.node));
+            if is_live && it.health == Health::Unreachable {
+                it.health = Health::Reachable;
+            }
+        }
     }
 
     /// The latest cluster view; `None` until the node has opened its log.
@@ -249,6 +268,16 @@ mod tests {
             Vec::from_iter(periods.map(|it| (it.phase, it.until_millis))),
             [(Phase::Leads, 9_000), (Phase::Unreachable, 20_000), (Phase::Follows, 30_000)]
         );
+    }
+
+    #[test]
+    fn a_node_that_a_new_leader_hears_at_once_had_no_outage() {
+        let kinds = |heard_at| {
+            let it = timeline([[0, 1, 1, 0], [9, 2, 2, 3], [heard_at, 2, 2, 0]]);
+            Vec::from_iter(it.events(30_000).into_iter().map(|event| event.kind))
+        };
+        assert_eq!(kinds(9), ["election"]);
+        assert_eq!(kinds(20), ["election", "outage", "return"]);
     }
 
     #[test]

@@ -28,7 +28,7 @@ fn loss_finding(loss: &Loss, dropped: Option<&DroppedStatus>, now_millis: u64) -
         .filter(|age| *age < 24 * HOUR_MILLIS)?;
     let restorable = dropped.and_then(|it| restorable_cause(loss, it));
     // Backticks mark the command to run, so a name that contains one could inject a command.
-    let mut loss = loss.clone();
+    let (queue, mut loss) = (&loss.name, loss.clone());
     loss.name = loss.name.replace('`', "?");
     let name = quoted(&loss.name);
     let (is_urgent, mut remedy) = match loss.cause {
@@ -49,20 +49,32 @@ fn loss_finding(loss: &Loss, dropped: Option<&DroppedStatus>, now_millis: u64) -
         );
     }
     let urgency = if is_urgent && age_millis < HOUR_MILLIS { Soon } else { Later };
-    Some(
-        urgency.new_finding(format!("{loss}, most recently at {}", loss.last.to_rfc3339()), remedy),
-    )
+    let finding =
+        urgency.new_finding(format!("{loss}, most recently at {}", loss.last.to_rfc3339()), remedy);
+    let group = match loss.cause {
+        LossCause::SizeLimit => "dropped messages at their size limit",
+        LossCause::MaxAge => "dropped messages at their maximum age",
+        LossCause::TimeToLive => "dropped messages whose time to live had ended",
+        LossCause::MaxDeliveries => "dropped messages that had used up their deliveries",
+        LossCause::Rejected => "dropped messages that a consumer rejected",
+        LossCause::SkippedTick => "skipped ticks of schedules",
+        LossCause::IdleQueue => "were deleted because no consumer used them",
+        LossCause::Evicted => "lost dropped messages to their budget",
+        _ => return Some(finding),
+    };
+    Some(finding.of_queue(queue, group))
 }
 
 fn schedule_finding(schedule: &ScheduleInfo) -> Option<Finding> {
     let [name, queue] = [&schedule.name, &schedule.queue].map(|it| it.replace('`', "?"));
-    Some(Soon.new_finding(
+    let finding = Soon.new_finding(
         format!("schedule `{name}` of queue `{queue}` is blocked: {}", schedule.error.as_ref()?),
         format!(
             "remove the cause before ticks are skipped; see `posthaste schedule list --queue {}`",
             quoted(&queue)
         ),
-    ))
+    );
+    Some(finding.of_queue(&schedule.queue, "have blocked schedules"))
 }
 
 /// The cause under which the lost messages were kept, unless their queue is known to keep none.

@@ -13,7 +13,7 @@ const MATCHES_DEFAULT: u32 = 100;
 const TEXT_BYTES_MAX: usize = 1_024;
 
 pub(super) async fn search(call: Call<'_>) -> Answer {
-    let text = call.parameters.text("text").unwrap_or_default().to_ascii_lowercase();
+    let text = call.parameters.text("text").unwrap_or_default().to_lowercase();
     if !(1..=TEXT_BYTES_MAX).contains(&text.len()) {
         return Err(bad_request(format!(
             "text: invalid length of {} bytes; search for 1 to {TEXT_BYTES_MAX} bytes with ?text=TEXT",

@@ -55,7 +55,7 @@ pub(super) async fn doctor(
             printer.print_result(&json!({"findings": 0}), "nothing is wrong with this cluster")?
         );
     }
-    let rows = found.iter().map(|Finding { urgency, what, remedy }| {
+    let rows = found.iter().map(|Finding { urgency, what, remedy, .. }| {
         let object = json!({"urgency": urgency.name(), "finding": what, "remedy": remedy});
         (
             object,
@@ -95,6 +95,7 @@ async fn other_clusters(client: &Client, shared: &GlobalArgs) -> Result<Vec<Find
             cluster.zip(client.admin().nodes().cluster).filter(|(it, own)| it != own)
         {
             found.push(Finding {
+                subject: None,
                 urgency: Urgency::Now,
                 what: format!(
                     "two clusters answer at the given addresses: {own}, and {other} at {address}"

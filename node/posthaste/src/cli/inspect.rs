@@ -234,7 +234,7 @@ fn format_deadline(stamp: Hlc, format: fn(Hlc) -> String) -> String {
 pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) -> Outcome {
     let reader = args.read.reader(client);
     let mut found: Vec<Stored> = Vec::new();
-    let (mut after, text) = (None, args.search.as_ref().map(|it| it.to_ascii_lowercase()));
+    let (mut after, text) = (None, args.search.as_ref().map(|it| it.to_lowercase()));
     while found.len() < args.max {
         let wanted = if text.is_some() { BROWSE_PAGE_SIZE } else { args.max - found.len() };
         let mut page = reader.browse(&args.queue, after, BROWSE_PAGE_SIZE.min(wanted)).await?;

@@ -31,11 +31,12 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             std::mem::replace(&mut self.losses.logged, S::recent_losses(self.replica.machine()));
         // An earlier process has logged what came before this one.
         let started = self.now.wall.as_millis().saturating_sub(self.now.monotonic.as_millis());
-        for loss in self
-            .losses
-            .logged
-            .iter()
-            .filter(|it| it.last.millis() >= started && !before.contains(it))
+        let is_known = |it: &Loss| {
+            let is_same = |old: &&Loss| (old.cause, &old.name) == (it.cause, &it.name);
+            before.iter().find(is_same).is_some_and(|old| old.last == it.last)
+        };
+        for loss in
+            self.losses.logged.iter().filter(|it| it.last.millis() >= started && !is_known(it))
         {
             log::warn!(cause = loss.cause.name(), since = %loss.first.to_rfc3339(), "{}; see `posthaste doctor`", Escaped(loss));
             self.losses.quiet_until = self.now.monotonic + LOG_INTERVAL;

@@ -5,7 +5,7 @@
 
 use crate::protocol::accounting::RemovalCause;
 use crate::protocol::dropped::{
-    DroppedFilter, DroppedInfo, DroppedPage, DroppedProgress, DroppedStatus,
+    DropCause, DroppedFilter, DroppedInfo, DroppedPage, DroppedProgress, DroppedStatus,
 };
 use crate::protocol::response::RelocatedBodies;
 use crate::state::State;
@@ -119,6 +119,7 @@ impl State {
             let failure =
                 self.messages.failure_cause(slot).filter(|_| has_failed_elsewhere).cloned();
             let pending = self.messages.pending(slot).cloned();
+            self.resolve_loss(slot);
             self.uncount_dropped(slot);
             self.move_and_reset_deliveries(slot, to, failure);
             if let Some(Pending::Delay(due)) = pending
@@ -142,13 +143,26 @@ impl State {
         filter: DroppedFilter,
     ) -> DroppedProgress {
         let Selection { matches, filter, has_more } = self.select_dropped(name, filter);
-        matches.iter().for_each(|(slot, _)| self.remove(*slot, RemovalCause::Deleted));
+        for &(slot, _) in &matches {
+            self.resolve_loss(slot);
+            self.remove(slot, RemovalCause::Deleted);
+        }
         self.dropped.ledger.totals.deleted += matches.len() as u64;
         self.recount_dropped();
         DroppedProgress {
             count: matches.len() as u64,
             rest: has_more.then_some(filter),
             is_blocked: false,
+        }
+    }
+
+    /// An operator has dealt with this dropped message, so nothing is left to report about it.
+    fn resolve_loss(&mut self, slot: Slot) {
+        if !self.legacy.losses_are_never_resolved()
+            && let Some(cause) = self.messages.drop_cause(slot).and_then(DropCause::as_loss)
+        {
+            let dropped_at = self.timeline.utc(self.messages.enqueued_at(slot));
+            self.losses.resolve(cause, &self.queues[self.messages[slot].queue].name, dropped_at);
         }
     }
 

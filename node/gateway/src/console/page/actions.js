@@ -2,69 +2,23 @@
 // to nothing if it was cancelled.
 
 import { call, pathOf } from "./api.js";
-import { $, h, render } from "./dom.js";
+import { confirm, field, lines, more } from "./dialog.js";
+import { h } from "./dom.js";
 import * as format from "./format.js";
-import { prose } from "./parts.js";
-
-export const LIMITS = [
-  { name: "max_messages", label: "Messages", units: { "": 1 } },
-  { name: "max_bytes", label: "Size", units: format.SIZES, example: "64 MiB" },
-  { name: "max_age_ms", label: "Age", units: format.SPANS, example: "12 h" },
-  { name: "max_deliveries", label: "Deliveries", units: { "": 1 } },
-];
-
-const BACKOFF = [
-  { name: "first_ms", label: "First back-off", example: "1 s" },
-  { name: "max_ms", label: "Longest back-off", example: "5 min" },
-];
-
-export const total = (queue) => queue.available + queue.leased + queue.delayed;
+import * as losses from "./losses.js";
+import { total } from "./losses.js";
+import { changedSettings, settingFields } from "./settings.js";
 
 const messages = (count) => format.count(count, "message");
-const named = ({ queue }) => `“${format.visible(queue)}”`;
-const VERBATIM = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
-const field = (name, label, value, others) => h("label", {}, label, h("input", { name, value, ...VERBATIM, ...others }));
-const like = (example) => ({ placeholder: example && `like ${example}` });
-const lines = (name, label, rows) => h("label", {}, label, h("textarea", { name, rows, ...VERBATIM }));
-const more = (title, ...fields) => h("details", {}, h("summary", {}, title), fields);
+const named = ({ queue }) => `“${format.name(queue)}”`;
+const like = (example) => ({ placeholder: `like ${example}` });
 
-function confirm({ question, consequence, fields, verb, destroys, perform }) {
-  const dialog = $("confirm");
-  let pending;
-  const onsubmit = (event) => {
-    event.preventDefault();
-    const [form, failure] = [event.target, $("failure")];
-    pending ??= perform(Object.fromEntries(new FormData(form)));
-    pending.then(() => form.isConnected && dialog.close(), (error) => {
-      pending = undefined;
-      render(failure, prose(`${format.capital(error.message)}.`));
-      failure.scrollIntoView({ block: "nearest" });
-    });
-  };
-  const onkeydown = (event) => {
-    const submits = event.key === "Enter" && (event.ctrlKey || event.metaKey) && event.target.matches("textarea");
-    if (submits) event.currentTarget.requestSubmit();
-  };
-  dialog.replaceChildren();
-  render(dialog, h("form", { onsubmit, onkeydown },
-    h("h2", { id: "question" }, question),
-    h("p", { id: "consequence" }, consequence),
-    fields,
-    h("p", { id: "failure", class: "bad", role: "alert" }),
-    h("div", { class: "row" },
-      h("button", { type: "button", onclick: () => dialog.close() }, "Cancel"),
-      h("button", { class: destroys ? "primary bad" : "primary" }, verb))));
-  dialog.showModal();
-  // A request that is under way when the dialog closes still reports its outcome.
-  return new Promise((resolve) => (dialog.onclose = () => resolve(pending)));
-}
-
-export const purge = (queue) => confirm({
-  question: `Purge ${messages(total(queue))} from ${named(queue)}?`,
-  consequence: "Leased, delayed and dropped messages are removed too, and any that arrive before you confirm. This cannot be undone.",
+export const purge = async (queue) => confirm({
+  question: `Purge ${format.list(await losses.ofPurge(queue))} from ${named(queue)}?`,
+  consequence: "That includes leased and delayed messages, and any that arrive before you confirm. This cannot be undone.",
   verb: "Purge",
   destroys: true,
-  perform: async () => `purged ${messages((await call("POST", `${pathOf(queue.queue)}/purge`)).removed)}`,
+  perform: async () => `purged ${messages((await call("POST", `${pathOf(queue.queue)}/purge`)).removed)}, and any dropped ones`,
 });
 
 export const pause = (queue, paused) => confirm({
@@ -140,20 +94,25 @@ async function changeDropped(path, filter, done) {
     step = await call("POST", path, { query: { ...filter, after: step.next } });
     count += step[done];
   } while (step.next && !step.blocked);
-  return `${done} ${messages(count)}${step.blocked ? "; the queue or the cluster is full, so restore the others when it has room" : ""}`;
+  const full = "the queue or the cluster is full; receive messages, or raise the limit";
+  if (count === 0) throw new Error(`nothing was ${done}: ${step.blocked ? full : "no such dropped message is kept any more"}`);
+  return `${done} ${messages(count)}${step.blocked ? `, and left the others: ${full}` : ""}`;
 }
 
-/** @type {(queue: string, which: string, filter: object) => Promise<string | undefined>} */
-export const restoreDropped = (queue, which, filter) => confirm({
-  question: `Restore ${which} to ${named({ queue })}?`,
+const which = async (queue, filter) =>
+  `${await losses.dropped(queue, filter) || "0 dropped messages"}${filter.cause ? ` with the cause ${filter.cause}` : ""}`;
+
+/** @type {(queue: string, filter: object) => Promise<string | undefined>} */
+export const restoreDropped = async (queue, filter) => confirm({
+  question: `Restore ${await which(queue, filter)} to ${named({ queue })}?`,
   consequence: "A restored message goes to the end of the queue, and is delivered again.",
   verb: "Restore",
   perform: () => changeDropped(`${pathOf(queue)}/dropped/restore`, filter, "restored"),
 });
 
 /** @type {typeof restoreDropped} */
-export const discardDropped = (queue, which, filter) => confirm({
-  question: `Discard ${which} of ${named({ queue })}?`,
+export const discardDropped = async (queue, filter) => confirm({
+  question: `Discard ${await which(queue, filter)} of ${named({ queue })}?`,
   consequence: `${filter.place ? "" : "That includes any that are dropped before you confirm. "}This cannot be undone.`,
   verb: "Discard",
   destroys: true,
@@ -180,56 +139,24 @@ export const deleteSchedule = (it) => confirm({
   perform: () => call("DELETE", schedulePath(it)).then(() => "deleted the schedule"),
 });
 
-export const deleteQueue = (queue) => confirm({
-  question: `Delete ${named(queue)} with ${messages(total(queue))}?`,
-  consequence: "Its dropped messages, settings, schedules and subscriptions to topics are deleted too, and a later send recreates it without them. This cannot be undone.",
+export const deleteQueue = async (queue) => confirm({
+  question: `Delete ${named(queue)} with ${format.list(await losses.ofDeletion(queue))}?`,
+  consequence: "Its settings and its subscriptions to topics are deleted too, and a later send recreates it without them. This cannot be undone.",
   verb: "Delete",
   destroys: true,
   perform: async () => `deleted ${named(queue)} with ${messages((await call("DELETE", pathOf(queue.queue))).removed)}`,
 });
 
-/** The fields for a queue's limits, filled in from its settings. */
-const limitFields = (queue) => h("div", { class: "pairs" },
-  LIMITS.map(({ name, label, units, example }) =>
-    field(name, label, queue[name] && format.exact(queue[name], units), like(example))),
-  BACKOFF.map(({ name, label, example }) =>
-    field(name, label, queue.backoff && format.exact(queue.backoff[name], format.SPANS), like(example))),
-  field("dead_letter", "Dead-letter queue, after the last delivery", queue.dead_letter),
-  field("keep_dropped_ms", "Keep dropped messages", queue.keep_dropped_ms == null ? null : format.exact(queue.keep_dropped_ms, format.SPANS),
-    { placeholder: "cluster default" }),
-  h("label", { class: "row" },
-    h("input", { name: "rejects", type: "checkbox", checked: queue.overflow === "reject" && "" }), "Reject sends at a size limit"));
-
-/** The settings that `limitFields` were given. */
-function limitsOf(values) {
-  const read = ({ name, label, units = format.SPANS }) => {
-    try {
-      return values[name].trim() ? format.parse(values[name], units) : null;
-    } catch (error) {
-      throw new Error(`${label}: ${error.message}`);
-    }
-  };
-  const [first_ms, max_ms] = BACKOFF.map(read);
-  if ((first_ms === null) !== (max_ms === null)) throw new Error("give both the first and the longest back-off, or neither");
-  return {
-    ...Object.fromEntries(LIMITS.map((it) => [it.name, read(it)])),
-    backoff: first_ms === null ? null : { first_ms, max_ms },
-    dead_letter: values.dead_letter || null,
-    keep_dropped_ms: read({ name: "keep_dropped_ms", label: "Keep dropped messages" }),
-    overflow: values.rejects ? "reject" : "drop-oldest",
-  };
-}
-
-export const limit = (queue) => confirm({
-  question: `Change the limits of ${named(queue)} with ${messages(total(queue))}?`,
-  consequence: "Messages beyond a limit are dropped at once, oldest first, except at a size limit that rejects sends. An empty limit is no limit.",
-  fields: limitFields(queue),
+export const changeSettings = (queue) => confirm({
+  question: `Change the settings of ${named(queue)} with ${messages(total(queue))}?`,
+  consequence: "Messages beyond a limit are dropped at once, oldest first, except at a size limit that rejects sends. An empty field is the default.",
+  fields: settingFields(queue),
   verb: "Change",
   destroys: true,
+  foresee: (values) => losses.ofSettings(queue, changedSettings(values, queue)),
   async perform(values) {
-    const changed = Object.entries(limitsOf(values)).filter(([name, it]) => JSON.stringify(it) !== JSON.stringify(queue[name]));
-    await call("PATCH", pathOf(queue.queue), { body: Object.fromEntries(changed) });
-    return "changed the limits";
+    await call("PATCH", pathOf(queue.queue), { body: changedSettings(values, queue) });
+    return "changed the settings";
   },
 });
 
@@ -237,14 +164,12 @@ export const limit = (queue) => confirm({
 export const createQueue = () => confirm({
   question: "Create a queue",
   consequence: "It keeps every message until that is acknowledged, unless you give it limits.",
-  fields: [
-    field("queue", "Name", null, { required: "", maxlength: 255 }),
-    h("label", { class: "row" }, h("input", { name: "grouped", type: "checkbox" }), "Deliver in order within groups"),
-    more("Limits and dead letters", limitFields({})),
-  ],
+  fields: [field("queue", "Name", null, { required: "", maxlength: 255 }), more("Settings", settingFields())],
   verb: "Create",
-  async perform({ queue, grouped, ...limits }) {
-    await call("PUT", pathOf(queue), { body: { ...limitsOf(limits), grouped: Boolean(grouped) } });
+  async perform(values) {
+    const queue = values.queue.trim();
+    if (!queue) throw new Error("the name has only spaces");
+    await call("PUT", pathOf(queue), { body: changedSettings(values) });
     return queue;
   },
 });
@@ -275,7 +200,7 @@ export function send(queue) {
     ],
     verb: "Send",
     async perform({ body, group, delay, ttl, priority, ...values }) {
-      const span = (text) => (text.trim() ? text.replace(/\s/g, "").replace(/min$/, "m") : undefined);
+      const span = (text) => text.trim() || undefined;
       const message = {
         body, headers: headersOf(values.headers), group: group || undefined, delay: span(delay), ttl: span(ttl),
         priority: priority ? Number(priority) : undefined,

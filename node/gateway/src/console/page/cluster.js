@@ -2,7 +2,7 @@
 
 import { $, h, render } from "./dom.js";
 import * as format from "./format.js";
-import { fact, prose, tag } from "./parts.js";
+import { fact, prose, queueLink, tag } from "./parts.js";
 
 const MINUTE = 60_000;
 const EVENTS_SHOWN = 8;
@@ -14,14 +14,25 @@ const since = (millis, isExact) => `since ${isExact ? "" : "at least "}${format.
 const remedy = (it) => [
   it.urgency !== "later" && `, ${since(it.since_millis, it.is_since_exact)}`,
   prose(`. ${format.capital(it.remedy)}.`),
+  it.queue !== null && [" Open ", queueLink(it.queue), "."],
 ];
+
+const finding = (it) => h("li", {}, tag(it.urgency, `mend ${it.urgency}`), " ", prose(format.capital(it.finding)), remedy(it));
+
+/** Folds findings that differ only in their queue. The node reports a bounded number of each kind. */
+function fold(findings) {
+  const [{ urgency, group }] = findings;
+  const count = new Set(findings.map((it) => it.queue)).size;
+  return count === 1 ? findings.map(finding) : h("li", { key: group }, h("details", {},
+    h("summary", {}, tag(urgency, `mend ${urgency}`), ` At least ${count} queues ${group}.`),
+    h("ul", {}, findings.map(finding))));
+}
 
 function say(urgency, headline, rest, findings = []) {
   $("health").className = urgency;
   document.title = urgency === "well" ? "Posthaste" : `⚠ ${headline} · Posthaste`;
   render($("sentence"), h("strong", {}, prose(headline)), rest);
-  render($("findings"), findings.map((it) =>
-    h("li", {}, tag(it.urgency, `mend ${it.urgency}`), " ", prose(format.capital(it.finding)), remedy(it))));
+  render($("findings"), [...Map.groupBy(findings, (it) => it.group ?? it).values()].map(fold));
 }
 
 export function showHealth({ findings, sentence, leader }) {

@@ -6,7 +6,7 @@ import { call, pathOf, poll } from "./api.js";
 import { $, h, render } from "./dom.js";
 import * as format from "./format.js";
 import { BODY_BYTES_SHOWN, cause, headersAndBody, preview, sizeFact } from "./message.js";
-import { button, fact, failure, queueLink, report, tag } from "./parts.js";
+import { button, fact, failure, pager, queueLink, readPage, report, tag } from "./parts.js";
 import { route } from "./route.js";
 
 const PAGE = 20;
@@ -40,9 +40,11 @@ const may = (/** @type {Right} */ right) => state.selected?.may.includes(right) 
 const refreshQueues = poll(
   async () => (state.leader !== null && state.may.includes("observe") ? call("GET", "/dropped") : undefined),
   (/** @type {DroppedStatus=} */ status) => {
+    const unlisted = status?.queues.reduce((rest, it) => rest - it.kept, status.kept) ?? 0;
     render($("dropped-queues"), status && status.kept > 0 && h("details", {},
       h("summary", {}, `${format.count(status.kept, "dropped message")} can be restored`),
-      h("ul", {}, status.queues.map((it) => h("li", { key: it.queue }, queueLink(it.queue), `: ${format.number(it.kept)}`)))));
+      h("ul", {}, status.queues.map((it) => h("li", { key: it.queue }, queueLink(it.queue), `: ${format.number(it.kept)}`)),
+        unlisted > 0 && h("li", { key: "" }, `and ${format.number(unlisted)} more in other queues`))));
     return PAUSE;
   });
 
@@ -56,8 +58,8 @@ const refresh = poll(load, (/** @type {DroppedPage=} */ page, /** @type {(Error 
 
 async function load() {
   if (!view.name || state.leader === null || !may("browse")) return undefined;
-  const query = { max: view.isOpen ? PAGE : 1, body_max: BODY_BYTES_SHOWN, cause: view.cause, after: view.starts.at(-1) };
-  return call("GET", `${pathOf(view.name)}/dropped`, { query });
+  const query = { max: view.isOpen ? PAGE : 1, body_max: BODY_BYTES_SHOWN, cause: view.cause };
+  return readPage(view.starts, (/** @type {string=} */ after) => call("GET", `${pathOf(view.name)}/dropped`, { query: { ...query, after } }));
 }
 
 /** @param {State} next */
@@ -88,19 +90,16 @@ function draw() {
 }
 
 /** @param {DroppedPage} page */
-function list({ messages, kept, next }) {
-  const { starts, cause } = view;
+function list(page) {
+  const [{ messages }, { cause }] = [page, view];
   const onchange = (/** @type {{ target: HTMLSelectElement }} */ { target }) => change({ cause: target.value, starts: [] });
   return [
     h("div", { class: "row" },
       h("select", { "aria-label": "Cause", onchange },
         ["", ...CAUSES].map((value) => h("option", { value, selected: value === cause && "" }, value || "any cause"))),
-      buttons("all", cause ? `all messages dropped for ${cause}` : format.count(kept, "dropped message"), { cause })),
+      buttons("all", { cause })),
     messages.length > 0 ? h("ol", {}, messages.map(row)) : h("p", { class: "empty" }, "None matches."),
-    (next !== null || starts.length > 0) && h("div", { class: "bar pager" },
-      h("small", { class: "quiet" }, `Page ${starts.length + 1}, oldest first`),
-      button("Earlier drops", () => change({ starts: starts.slice(0, -1) }), starts.length > 0),
-      button("Later drops", () => change({ starts: [...starts, next ?? ""] }), next !== null)),
+    pager(page, (/** @type {string[]} */ starts) => change({ starts }), ["Earlier drops", "Later drops"], ", oldest first"),
   ];
 }
 
@@ -127,17 +126,16 @@ function row(it) {
           fact("Delivered", format.count(it.attempts, "time")),
           sizeFact(it)),
         headersAndBody(it),
-        h("div", { class: "row" }, buttons("message", "1 dropped message", { place: it.place })))));
+        h("div", { class: "row" }, buttons("message", { place: it.place })))));
 }
 
 /**
  * @param {string} object What follows the verb in the labels.
- * @param {string} which The messages, as the dialog names them.
  * @param {object} filter
  */
-const buttons = (object, which, filter) => may("manage") &&
+const buttons = (object, filter) => may("manage") &&
   Object.entries({ Restore: restoreDropped, Discard: discardDropped }).map(([verb, act]) => button(`${verb} ${object}`, async () => {
-    const outcome = await act(view.name, which, filter).catch((error) => error);
+    const outcome = await act(view.name, filter).catch((error) => error);
     if (outcome) report($("done"), outcome);
     await Promise.all([refresh(), refreshQueues()]);
     if (document.activeElement === document.body) $("queue-name")?.focus({ preventScroll: true });

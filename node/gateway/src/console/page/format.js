@@ -14,6 +14,7 @@ export const number = (value) => whole.format(value);
 export const short = (value) => (value < 100_000 ? whole : compact).format(value);
 export const rate = (value) => compact.format(value);
 export const count = (value, noun) => `${number(value)} ${noun}${value === 1 ? "" : "s"}`;
+export const list = (items) => new Intl.ListFormat("en-GB").format(items);
 export const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 export const span = (millis) => rounded(millis, SPANS);
 export const size = (bytes) => rounded(bytes, SIZES);
@@ -46,17 +47,12 @@ export function exact(value, units) {
   return `${value / factor} ${unit}`.trim();
 }
 
-/** The inverse of `exact`. */
-export function parse(text, units) {
-  const [, digits, unit] = text.trim().match(/^(\d+(?:\.\d+)?)\s*(\w*)$/) ?? [];
-  if (Object.hasOwn(units, unit)) return Math.round(digits * units[unit]);
-  const names = Object.keys(units).join(", ");
-  throw new Error(`“${text}” is not a number${names && ` with one of the units ${names}`}`);
-}
-
 /** Spells out control characters and overrides of direction, with which one name could pass for another. */
 export const visible = (text) =>
   text.replace(/[\p{Cc}\p{Bidi_Control}]/gu, (it) => `\\u{${it.codePointAt(0).toString(16)}}`);
+
+/** Like `visible`, and also shows the spaces at the ends of a name. */
+export const name = (text) => visible(text).replace(/^\s+|\s+$/g, (it) => "␣".repeat(it.length));
 
 /** A message's body, and whether it is shown as `text`, `json` or `hex`. */
 export function body({ body: text, body_base64 }) {

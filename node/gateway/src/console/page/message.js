@@ -13,7 +13,7 @@ const CAUSES = {
   nacked: "It was nacked without a reason",
   rejected: "It was rejected without a reason",
   lease_expired: "Its lease expired",
-  expired: "It exceeded the maximum age",
+  expired: "Its time to live or its queue’s maximum age ended",
   limit_lowered: "The limit of deliveries was lowered while it was delayed",
 };
 

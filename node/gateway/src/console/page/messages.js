@@ -5,7 +5,7 @@ import { call, pathOf, poll } from "./api.js";
 import { $, h, render } from "./dom.js";
 import * as format from "./format.js";
 import { BODY_BYTES_SHOWN, messageRow } from "./message.js";
-import { button, failure } from "./parts.js";
+import { button, failure, pager, readPage } from "./parts.js";
 import { Search } from "./search.js";
 
 const PAGE = { max: 20, body_max: BODY_BYTES_SHOWN };
@@ -35,8 +35,8 @@ export const refreshMessages = poll(load, (/** @type {MessagePage=} */ page, /**
 
 async function load() {
   if (!queue?.may("browse") || view.search) return undefined;
-  const query = { ...PAGE, after: view.starts.at(-1), stale: queue.isStale };
-  return call("GET", `${pathOf(queue.name)}/messages`, { query });
+  const [path, query] = [`${pathOf(queue.name)}/messages`, { ...PAGE, stale: queue.isStale }];
+  return readPage(view.starts, (/** @type {string=} */ after) => call("GET", path, { query: { ...query, after } }));
 }
 
 /** @param {OpenQueue} [next] The open queue, if there is one. */
@@ -103,17 +103,14 @@ const rows = (messages, queue) => h("ol", { key: "rows" }, messages.map((it) => 
  * @param {MessagePage} page
  * @param {OpenQueue} queue
  */
-function pages({ messages, next }, queue) {
-  const turn = (/** @type {string[]} */ starts) => () => {
+function pages(page, queue) {
+  const turn = (/** @type {string[]} */ starts) => {
     view.starts = starts;
     refreshMessages();
   };
   return [
-    messages.length > 0 ? rows(messages, queue) : h("p", { class: "empty" }, "No messages."),
-    (next !== null || view.starts.length > 0) && h("div", { key: "pager", class: "bar pager" },
-      h("small", { class: "quiet" }, `Page ${view.starts.length + 1}, oldest first`),
-      button("Older", turn(view.starts.slice(0, -1)), view.starts.length > 0),
-      button("Newer", turn([...view.starts, next ?? ""]), next !== null)),
+    page.messages.length > 0 ? rows(page.messages, queue) : h("p", { class: "empty" }, "No messages."),
+    pager(page, turn, ["Older", "Newer"], ", oldest first"),
   ];
 }
 

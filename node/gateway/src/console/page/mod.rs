@@ -1,8 +1,12 @@
 //! The console's page, built into the binary and served with restrictive security headers. Next: `main.js`.
 
 use crate::exchange::{Response, respond};
+use crate::setting_table::SettingTable;
+use client::QueueSettings;
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderValue};
+use serde_json::{Value, json};
+use std::sync::LazyLock;
 
 /// The Content-Security-Policy: only this node's files run, no other site may frame them, and the browser refuses to
 /// parse a string as markup.
@@ -11,6 +15,17 @@ const CSP_HEADER_VALUE: &str = "default-src 'none'; script-src 'self'; style-src
 
 const HTML_CONTENT_TYPE: &str = "text/html; charset=utf-8";
 const SCRIPT_CONTENT_TYPE: &str = "text/javascript; charset=utf-8";
+
+/// The table of queue settings, from which `settings.js` builds its forms and lists.
+static SETTINGS: LazyLock<String> = LazyLock::new(|| {
+    let (mut settings, mut defaults) = (QueueSettings::default(), json!({}));
+    settings.add_to_json(&mut defaults);
+    let rows = QueueSettings::SETTINGS.iter().map(|it| {
+        let (kind, default) = ((it.field)(&mut settings).value_name(), &defaults[it.json_name]);
+        json!({"name": it.name, "field": it.json_name, "kind": kind, "default": default, "help": it.help})
+    });
+    Value::from_iter(rows).to_string()
+});
 
 /// Serves a static file, without authentication: the files contain no cluster data. `base` is their URL prefix as the
 /// browser sees it.
@@ -42,9 +57,11 @@ pub(super) fn find(path: &str) -> Option<(&'static str, &'static str)> {
         "/console/api.js" => (SCRIPT_CONTENT_TYPE, include_str!("api.js")),
         "/console/cluster.js" => (SCRIPT_CONTENT_TYPE, include_str!("cluster.js")),
         "/console/depth.js" => (SCRIPT_CONTENT_TYPE, include_str!("depth.js")),
+        "/console/dialog.js" => (SCRIPT_CONTENT_TYPE, include_str!("dialog.js")),
         "/console/dom.js" => (SCRIPT_CONTENT_TYPE, include_str!("dom.js")),
         "/console/dropped.js" => (SCRIPT_CONTENT_TYPE, include_str!("dropped.js")),
         "/console/format.js" => (SCRIPT_CONTENT_TYPE, include_str!("format.js")),
+        "/console/losses.js" => (SCRIPT_CONTENT_TYPE, include_str!("losses.js")),
         "/console/main.js" => (SCRIPT_CONTENT_TYPE, include_str!("main.js")),
         "/console/message.js" => (SCRIPT_CONTENT_TYPE, include_str!("message.js")),
         "/console/messages.js" => (SCRIPT_CONTENT_TYPE, include_str!("messages.js")),
@@ -55,6 +72,8 @@ pub(super) fn find(path: &str) -> Option<(&'static str, &'static str)> {
         "/console/route.js" => (SCRIPT_CONTENT_TYPE, include_str!("route.js")),
         "/console/schedules.js" => (SCRIPT_CONTENT_TYPE, include_str!("schedules.js")),
         "/console/search.js" => (SCRIPT_CONTENT_TYPE, include_str!("search.js")),
+        "/console/settings.js" => (SCRIPT_CONTENT_TYPE, include_str!("settings.js")),
+        "/console/settings.json" => ("application/json", &SETTINGS),
         "/console/topics.js" => (SCRIPT_CONTENT_TYPE, include_str!("topics.js")),
         "/console/users.js" => (SCRIPT_CONTENT_TYPE, include_str!("users.js")),
         _ => return None,

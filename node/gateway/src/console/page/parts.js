@@ -20,11 +20,21 @@ export function report(place, outcome) {
   render(place, outcome && prose(`${format.capital(outcome.message ?? outcome)}.`));
 }
 
-export const queueLink = (queue) => h("a", { href: linkTo({ queue }) }, format.visible(queue));
+export const queueLink = (queue) => h("a", { href: linkTo({ queue }) }, format.name(queue));
 
 /** A button that keeps the focus while it has nothing to do. */
 export const button = (label, onclick, isEnabled = true) =>
   h("button", { type: "button", "aria-disabled": !isEnabled, onclick: isEnabled ? onclick : null }, label);
+
+/** Reads the last of the pages that begin after `starts`. The page remembers them, so its label is always its own. */
+export const readPage = async (starts, read) => ({ ...await read(starts.at(-1)), starts });
+
+/** The number of a page from `readPage`, and two buttons that call `turn` with the `starts` of its neighbours. */
+export const pager = ({ starts, next }, turn, [earlier, later], note = "") =>
+  (next !== null || starts.length > 0) && h("div", { key: "pager", class: "bar pager" },
+    h("small", { class: "quiet" }, `Page ${starts.length + 1}${note}`),
+    button(earlier, () => turn(starts.slice(0, -1)), starts.length > 0),
+    button(later, () => turn([...starts, next]), next !== null));
 
 /** The rate `in` or `out` with its curve. Both curves of a queue have the same scale. */
 export function flow(figures, way) {

@@ -5,13 +5,19 @@ import { call, pathOf, poll } from "./api.js";
 import { depthChart } from "./depth.js";
 import { $, h, render } from "./dom.js";
 import * as format from "./format.js";
+import { total } from "./losses.js";
 import { refreshMessages, showMessages } from "./messages.js";
 import { button, fact, failure, figures, queueLink, report, tag } from "./parts.js";
 import { receiverList } from "./receivers.js";
 import { go, linkTo, route } from "./route.js";
 import { scheduleList } from "./schedules.js";
+import { settingList } from "./settings.js";
 
 const PAUSE = 1000;
+const REDRIVE_NOTES = {
+  running: " It waits while a destination is at its size limit or quota.",
+  failed: " The others have no destination, or are too large for it; choose another.",
+};
 
 /** The node's last state. */
 let state;
@@ -34,8 +40,7 @@ async function load() {
     call("GET", pathOf(open.name)).catch(unlessAbsent),
     state.may.includes("observe") ? call("GET", `${pathOf(open.name)}/receivers`).catch((error) => error) : null,
   ]);
-  // `flow` is null below feature level 9, which has no schedules.
-  const hasSchedules = description?.flow && (state.may.includes("observe") || may("browse") || may("manage"));
+  const hasSchedules = description && (state.may.includes("observe") || may("browse") || may("manage"));
   return { description, receivers, schedules: hasSchedules && await call("GET", `${pathOf(open.name)}/schedules`) };
 }
 
@@ -49,7 +54,7 @@ export function showQueue(next) {
     open = { name };
     report($("done"));
     if (name) report($("notice"));
-    render($("queue-name"), name && format.visible(name));
+    render($("queue-name"), name && format.name(name));
     const origin = [...$("list").querySelectorAll("th a")].find((it) => it.hash === linkTo({ queue: before }));
     (name ? $("queue-name") : origin ?? $("search")).focus();
   }
@@ -93,7 +98,7 @@ function draw() {
     receivers && h("div", { id: "receivers" },
       h("h3", {}, "Consumers"),
       receivers instanceof Error ? failure(receivers) : receiverList(receivers)));
-  showMessages({ name: open.name, total: actions.total(it), isStale: state.leader === null, may, action });
+  showMessages({ name: open.name, total: total(it), isStale: state.leader === null, may, action });
 }
 
 /** The count is of the messages that have left for another queue, so a 0 would mislead on a dead-letter queue. */
@@ -103,39 +108,32 @@ function deadLettersOrOldest({ dead_letter, dead_letters, oldest_millis }) {
   return fact("Oldest", oldest_millis ? format.age(state.now_millis - oldest_millis) : "–");
 }
 
-function sources({ queues, total }) {
-  const more = total > queues.length && ` and ${format.number(total - queues.length)} more`;
-  return total > 0 && h("p", { key: "sources" },
+function sources({ queues, total: count }) {
+  const more = count > queues.length && ` and ${format.number(count - queues.length)} more`;
+  return count > 0 && h("p", { key: "sources" },
     "This is the dead-letter queue of ", queues.map((it, at) => [at > 0 && ", ", queueLink(it)]), more, ".");
 }
 
 function settings(it) {
-  const limits = actions.LIMITS.filter(({ name }) => it[name] !== null)
-    .map(({ name, label, units }) => `${label.toLowerCase()} ${format.exact(it[name], units)}`);
   const [last] = it.redrives;
-  const span = (millis) => format.exact(millis, format.SPANS);
   return [
     sources(state.dead_letter_sources),
     h("p", { key: "settings", class: "quiet" },
       it.paused && [tag("warn", "paused"), " "],
-      `${format.size(it.bytes)} available; ${format.number(it.sent_total)} came in, ${format.number(it.dropped_total)} dropped. `,
-      limits.length > 0 ? `Limits: ${limits.join(", ")}. ` : "No limits. ",
-      it.overflow === "reject" && (it.max_messages ?? it.max_bytes) !== null && "Sends are rejected at a size limit. ",
-      it.keep_dropped_ms !== null && `Dropped messages are ${it.keep_dropped_ms ? `kept for ${span(it.keep_dropped_ms)}` : "not kept"}. `,
-      it.backoff && `Redeliveries back off from ${span(it.backoff.first_ms)} to ${span(it.backoff.max_ms)}. `,
-      h("span", { key: "dead" }, it.dead_letter && ["Dead letters go to ", queueLink(it.dead_letter), "."])),
+      `${format.size(it.bytes)} available; ${format.number(it.sent_total)} came in, ${format.number(it.dropped_total)} dropped.`),
+    settingList(it),
     last && h("p", { class: last.state === "failed" && "bad" },
       `Redrive ${last.state}: ${format.number(last.moved)} of ${format.count(last.total, "message")} moved.`,
-      last.state === "failed" && " The next message has no source queue; choose a destination."),
+      REDRIVE_NOTES[last.state]),
     h("div", { key: "actions", class: "row" },
       may("send") && action("Send", actions.send),
       may("manage") && [
         action(it.paused ? "Resume" : "Pause", (queue) => actions.pause(queue, !it.paused)),
-        action("Limits", actions.limit),
+        action("Settings", actions.changeSettings),
         last?.state === "running"
           ? action("Stop redrive", actions.stopRedrive)
           : (may("receive") || may("browse")) && action("Redrive", actions.redrive, it.available > 0),
-        action("Purge", actions.purge, actions.total(it) > 0),
+        action("Purge", actions.purge, total(it) > 0),
         action("Delete queue", deleteAndClose),
       ]),
   ];

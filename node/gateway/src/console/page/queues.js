@@ -52,7 +52,7 @@ function row(it, now) {
     h("a", { class: "warn", href: linkTo({ queue: it.dead_letter }) }, format.short(it.dead_letters));
   return h("tr", { key: it.queue },
     h("th", { scope: "row" },
-      h("a", { href: linkTo({ queue: it.queue }), "aria-current": it.queue === route().queue }, format.visible(it.queue)),
+      h("a", { href: linkTo({ queue: it.queue }), "aria-current": it.queue === route().queue }, format.name(it.queue)),
       it.paused && [" ", tag("warn", "paused")],
       it.grouped && [" ", tag("", "grouped")]),
     cell(it.available),

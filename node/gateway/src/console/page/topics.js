@@ -3,7 +3,7 @@
 import { call, pathOf, poll } from "./api.js";
 import { $, h, render } from "./dom.js";
 import * as format from "./format.js";
-import { button, fact, failure, prose, queueLink, tag } from "./parts.js";
+import { fact, failure, pager, prose, queueLink, readPage, tag } from "./parts.js";
 
 const PAGE = 10;
 const SUBSCRIPTIONS_SHOWN = 50;
@@ -17,7 +17,8 @@ const refresh = poll(load, (page, error) => {
   render($("topics"),
     h("h2", {}, "Topics"),
     error && failure(error),
-    page && [h("ol", {}, page.topics.map(topic)), pager(page)]);
+    page && h("ol", {}, page.topics.map(topic)),
+    page && pager(page, (starts) => change({ starts }), ["Previous topics", "Next topics"], ` of ${format.count(view.count, "topic")}`));
   return PAUSE;
 });
 
@@ -33,20 +34,15 @@ function change(changes) {
 
 async function load() {
   if (view.count === 0) return null;
-  const { topics, next } = await call("GET", "/topics", { query: { after: view.starts.at(-1), max: PAGE } });
+  const { topics, ...page } = await readPage(view.starts, (after) => call("GET", "/topics", { query: { after, max: PAGE } }));
   const described = await Promise.allSettled(topics.map(async (it) => {
     const path = pathOf(it.topic, "topics");
     const query = { max: SUBSCRIPTIONS_SHOWN };
-    const page = it.topic === view.open && await call("GET", `${path}/subscriptions`, { query });
-    return { ...await call("GET", path), listed: page.subscriptions };
+    const listed = it.topic === view.open && await call("GET", `${path}/subscriptions`, { query });
+    return { ...await call("GET", path), listed: listed.subscriptions };
   }));
-  return { topics: described.map(({ value }, at) => value ?? topics[at]), next };
+  return { ...page, topics: described.map(({ value }, at) => value ?? topics[at]) };
 }
-
-const pager = ({ next }) => (next !== null || view.starts.length > 0) && h("div", { class: "bar pager" },
-  h("small", { class: "quiet" }, `Page ${view.starts.length + 1} of ${format.count(view.count, "topic")}`),
-  button("Previous topics", () => change({ starts: view.starts.slice(0, -1) }), view.starts.length > 0),
-  button("Next topics", () => change({ starts: [...view.starts, next] }), next !== null));
 
 function topic(it) {
   const isOpen = it.topic === view.open;
@@ -54,7 +50,7 @@ function topic(it) {
   const fullest = it.fullest_queue?.messages > 0 && it.fullest_queue;
   return h("li", { key: it.topic, class: "topic" },
     h("div", { class: "bar" },
-      h("h3", {}, format.visible(it.topic)),
+      h("h3", {}, format.name(it.topic)),
       h("button", { type: "button", "aria-expanded": String(isOpen), onclick }, format.count(it.subscriptions, "subscription"))),
     h("dl", { class: "figures" },
       fact("Published", format.short(it.published_total)),

@@ -37,9 +37,14 @@ interface Message {
   failure: Failure | undefined;
 }
 
-interface MessagePage {
-  messages: Message[];
+interface Page {
+  /** Where each page up to this one begins; the page adds it. */
+  starts: string[];
   next: string | null;
+}
+
+interface MessagePage extends Page {
+  messages: Message[];
 }
 
 type Contents = Pick<Message, "id" | "from" | "headers" | "body" | "body_base64" | "body_bytes">;
@@ -52,10 +57,9 @@ interface Dropped extends Contents {
   last_error: Pick<Failure, "cause" | "reason"> | null;
 }
 
-interface DroppedPage {
+interface DroppedPage extends Page {
   messages: Dropped[];
   kept: number;
-  next: string | null;
 }
 
 interface DroppedStatus {
@@ -92,7 +96,7 @@ interface Schedules {
   next: string | null;
 }
 
-type PatternRight = Right | "publish" | "subscribe" | "browse_topic" | "manage_topic";
+type PatternRight = Right | "publish" | "subscribe" | "browse_topic" | "manage_topic" | "read_key" | "write_key";
 
 interface User extends Record<PatternRight | "certificates", string[]> {
   user: string;
@@ -100,10 +104,21 @@ interface User extends Record<PatternRight | "certificates", string[]> {
   administer: boolean;
 }
 
-interface UserPage {
+interface UserPage extends Page {
   users: User[];
-  next: string | null;
 }
+
+/** A row of the node's table of queue settings. */
+interface Setting {
+  name: string;
+  field: string;
+  kind: string;
+  default: unknown;
+  help: string;
+}
+
+/** A queue's counters, and its settings by their `field`. */
+type Described = Record<string, any>;
 
 /** What the list of messages needs of the open queue. */
 interface OpenQueue {

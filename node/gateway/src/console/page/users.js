@@ -4,7 +4,7 @@
 import { call, poll } from "./api.js";
 import { $, h, render } from "./dom.js";
 import * as format from "./format.js";
-import { button, fact, failure, prose, tag } from "./parts.js";
+import { fact, failure, pager, prose, readPage, tag } from "./parts.js";
 
 const PAGE = 10;
 const PAUSE = 3000;
@@ -12,13 +12,14 @@ const PAUSE = 3000;
 const LISTS = [
   ["send", "Send to"], ["receive", "Receive from"], ["browse", "Browse"], ["manage", "Manage"],
   ["publish", "Publish to"], ["subscribe", "Subscribe to"], ["browse_topic", "Browse topics"],
-  ["manage_topic", "Manage topics"], ["certificates", "Certificates"],
+  ["manage_topic", "Manage topics"], ["read_key", "Read keys"], ["write_key", "Write keys"], ["certificates", "Certificates"],
 ];
 
 /** Whether the section is shown, and where each page up to the shown one begins. */
 const view = { isShown: false, starts: /** @type {string[]} */ ([]) };
 
-const load = async () => view.isShown ? call("GET", "/users", { query: { after: view.starts.at(-1), max: PAGE } }) : undefined;
+const read = (/** @type {string=} */ after) => call("GET", "/users", { query: { after, max: PAGE } });
+const load = async () => (view.isShown ? readPage(view.starts, read) : undefined);
 
 const refresh = poll(load, (/** @type {UserPage=} */ page, /** @type {Error=} */ error) => {
   $("users")?.toggleAttribute("hidden", !view.isShown);
@@ -39,13 +40,10 @@ function change(changes) {
 }
 
 /** @param {UserPage} page */
-const list = ({ users, next }) => [
-  users.length > 0 ? h("ol", {}, users.map(user))
-    : h("p", { class: "quiet" }, prose("There are no users but the administrator. `posthaste user add NAME` makes one.")),
-  (next !== null || view.starts.length > 0) && h("div", { class: "bar pager" },
-    h("small", { class: "quiet" }, `Page ${view.starts.length + 1}`),
-    button("Previous users", () => change({ starts: view.starts.slice(0, -1) }), view.starts.length > 0),
-    button("Next users", () => change({ starts: [...view.starts, next ?? ""] }), next !== null)),
+const list = (page) => [
+  page.users.length > 0 ? h("ol", {}, page.users.map(user)) : h("p", { class: "quiet" }, "There are no users but the administrator."),
+  pager(page, (/** @type {string[]} */ starts) => change({ starts }), ["Previous users", "Next users"]),
+  h("p", { key: "commands", class: "quiet" }, prose("`posthaste user add NAME` adds a user, and `posthaste user remove NAME` revokes one.")),
 ];
 
 /** @param {User} it */
