@@ -22,6 +22,7 @@ use crate::pass::Pass;
 use crate::peers::DIAL_TIMEOUT;
 use crate::unfinished::{InFlightRequest, ResumableRequests};
 use crate::withdrawal::Withdrawal;
+use bytes::Bytes;
 use engine::ids::MessageId;
 use engine::limits;
 use engine::session::block::{BLOCK_HEADER_BYTES, LENGTH_BYTES};
@@ -61,6 +62,8 @@ pub(crate) struct Shared {
     pub(crate) keepalive: Mutex<KeepaliveSession>,
     pub(crate) unfinished: ResumableRequests,
     pub(crate) worker_leases: WorkerLeases,
+    /// Whether the cluster supported jobs when it was last asked, and when that was.
+    pub(crate) has_jobs: Mutex<Option<(bool, Instant)>>,
     pub(crate) policies: OnceLock<Arc<PolicyCache>>,
     /// The client's credentials, in a secured cluster.
     pass: Option<Arc<Pass>>,
@@ -177,9 +180,17 @@ impl Client {
         let keepalive = KeepaliveSession::new(addresses, options.clone());
         let (driver, ports) =
             Driver::new(addresses, options, pass.clone(), Arc::clone(&entropy), machine);
-        let (unfinished, worker_leases, policies) = Default::default();
-        let shared =
-            Shared { ports, entropy, keepalive, unfinished, worker_leases, policies, pass };
+        let (unfinished, worker_leases, has_jobs, policies) = Default::default();
+        let shared = Shared {
+            ports,
+            entropy,
+            keepalive,
+            unfinished,
+            worker_leases,
+            has_jobs,
+            policies,
+            pass,
+        };
         (Self { shared: Arc::new(shared), timeout, withdrawal: None }, driver)
     }
 
@@ -206,6 +217,10 @@ impl Client {
 
     pub(crate) fn is_cancellable(&self) -> bool {
         self.withdrawal.is_some()
+    }
+
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.withdrawal.as_ref().is_some_and(Withdrawal::is_withdrawn)
     }
 
     /// From now on stays connected only to the leader, and pings it rarely while idle. Meant for a process with
@@ -292,7 +307,6 @@ impl Client {
     }
 
     pub(crate) async fn watch(&self, queue: &str, until: Instant) -> Result<bool, CallError> {
-        self.check_has_queues()?;
         let (watches, now) = (&self.shared.unfinished.watches, Instant::now());
         let fits =
             |asked: &InFlightRequest<bool>| asked.queue == queue && asked.until <= Some(until);
@@ -305,14 +319,7 @@ impl Client {
         }
         let queue = queue.to_owned();
         let query = Query::Available { queue: queue.clone() }.encode().into();
-        let timeout = until.saturating_duration_since(now) + self.timeout;
-        let (caller, answer) = WaitingCaller::new(timeout, self.withdrawal.clone());
-        send_to_driver(
-            &self.shared.ports.asks,
-            IdempotentRequest::Watch { query, until, caller },
-            self.timeout,
-        )
-        .await?;
+        let answer = self.begin_watch(query, until).await?;
         if !is_resumable {
             return answer.await.map_err(client_closed_error)?;
         }
@@ -326,6 +333,19 @@ impl Client {
                 answer,
             })
             .await
+    }
+
+    pub(crate) async fn begin_watch(
+        &self,
+        query: Bytes,
+        until: Instant,
+    ) -> Result<oneshot::Receiver<Result<bool, CallError>>, CallError> {
+        self.check_has_queues()?;
+        let timeout = until.saturating_duration_since(Instant::now()) + self.timeout;
+        let (caller, answer) = WaitingCaller::new(timeout, self.withdrawal.clone());
+        let watch = IdempotentRequest::Watch { query, until, caller };
+        send_to_driver(&self.shared.ports.asks, watch, self.timeout).await?;
+        Ok(answer)
     }
 
     #[doc(hidden)]

@@ -160,6 +160,7 @@ fn of_refusal(refusal: Refusal) -> ErrorKind {
         | Refusal::NoTopic
         | Refusal::NoSubscription
         | Refusal::NoSchedule
+        | Refusal::NoJob
         | Refusal::NoTarget
         | Refusal::NoMessage => ErrorKind::NotFound,
         Refusal::Exists | Refusal::ScheduleExists => ErrorKind::AlreadyExists,

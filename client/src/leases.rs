@@ -24,11 +24,16 @@ pub(crate) struct Lease {
     duration: Duration,
     /// When the last confirmed receive or extension was asked for; `None` once the cluster has ended the lease.
     renewed_at: Mutex<Option<Instant>>,
+    /// Also tells of a cancellation.
     revoked: Notify,
     acks_in_flight: AtomicUsize,
     /// Nobody else can get the message any more, so the lease cannot be lost.
     is_acknowledged: AtomicBool,
     is_deleted: AtomicBool,
+    /// It cannot be extended any more.
+    is_cancelled: AtomicBool,
+    /// What the job has reported since the cluster was last told.
+    progress: Mutex<Option<String>>,
 }
 
 impl Lease {
@@ -75,7 +80,8 @@ impl Lease {
     }
 
     fn is_due(&self) -> bool {
-        !self.is_acknowledged() && !self.is_lost() && self.age() >= Some(self.duration / 4)
+        !(self.is_acknowledged() || self.is_lost() || self.is_cancelled())
+            && self.age() >= Some(self.duration / 4)
     }
 
     pub(crate) fn renew(&self, asked_at: Instant) {
@@ -103,6 +109,33 @@ impl Lease {
         self.revoke();
     }
 
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.is_cancelled.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn cancel(&self) {
+        self.is_cancelled.store(true, Ordering::SeqCst);
+        self.revoked.notify_waiters();
+    }
+
+    pub(crate) async fn cancelled(&self) {
+        loop {
+            let changed = self.revoked.notified();
+            if self.is_cancelled() {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    pub(crate) fn set_progress(&self, text: String) {
+        *lock(&self.progress) = Some(text);
+    }
+
+    pub(crate) fn take_progress(&self) -> Option<String> {
+        lock(&self.progress).take()
+    }
+
     pub(crate) fn revoke(&self) {
         *lock(&self.renewed_at) = None;
         self.revoked.notify_waiters();
@@ -126,6 +159,8 @@ impl Leases {
         let lease = Arc::new(Lease {
             id,
             is_deleted,
+            is_cancelled: AtomicBool::default(),
+            progress: Mutex::default(),
             handle,
             duration,
             renewed_at,

@@ -98,13 +98,14 @@ pub use options::Options;
 pub use pass::{Pass, PassError};
 #[doc(hidden)]
 pub use queue::compact;
-pub use queue::{DroppedList, DroppedMessage};
+pub use queue::{DroppedList, DroppedMessage, JobList, JobRecord};
 pub use queue::{Queue, QueueError, Receive, Received, Schedule, Settle};
 pub use queues::{
     Accepted, Description, GROUP_HEADER, Invalid, Lease, LeaseRef, Message, Precondition,
     QueueInfo, QueueSettings, Receipt, ReceiveMode, Redrive, RedriveSkippedMessages, RedriveState,
     Refusal, Retention, SendOptions, Sent, Settled, Settlement,
 };
+pub use queues::{Attempt, AttemptOutcome, CompletedJobs, JobInfo, JobRef, JobState};
 pub use queues::{Backoff, Failure, FailureCause};
 pub use queues::{
     BadValue, Condition, Filter, FilterScope, Origin, Published, SUBJECT_HEADER, SeekTo,
@@ -112,7 +113,7 @@ pub use queues::{
     TopicSettings,
 };
 #[doc(hidden)]
-pub use queues::{CallId, DroppedPage};
+pub use queues::{CallId, DroppedPage, TASK_HEADER};
 pub use queues::{
     DropCause, DroppedFilter, DroppedInfo, DroppedProgress, DroppedStatus, DroppedTotals, Overflow,
 };

@@ -1,7 +1,7 @@
 //! Transactions: settlements, sends and publishes that take effect together or not at all.
 
 use crate::api::{Answer, Client};
-use crate::error::{client_closed_error, unexpected};
+use crate::error::{CallError, Rejected, client_closed_error, unexpected};
 use crate::filter::cache::Policies;
 use crate::handover::{IdOrigin, Payload, ReplySize};
 use crate::message::{Handle, NewMessage};
@@ -11,7 +11,8 @@ use crate::queue::{
 use engine::limits;
 use queues as queue;
 use queues::{
-    BadValue, CallId, Outcome, Precondition, Published, Put, Refusal, SendOptions, Settlement,
+    BadValue, CallId, JobNote, Outcome, Precondition, Published, Put, Refusal, SendOptions,
+    Settlement,
 };
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -45,13 +46,15 @@ pub struct Transaction {
     /// The steps so far, or the error of the first that is wrong.
     steps: Result<queue::Transaction, QueueError>,
     ids: IdOrigin,
+    /// The settlements whose jobs complete without their results, each with the reason.
+    omitted: Vec<(u32, String)>,
 }
 
 impl Client {
     /// Begins an empty transaction. It may have 4,096 settlements and 4,096 messages.
     pub fn transaction(&self) -> Transaction {
         let steps = Ok(queue::Transaction::default());
-        Transaction { client: self.clone(), steps, ids: IdOrigin::Generated }
+        Transaction { client: self.clone(), steps, ids: IdOrigin::Generated, omitted: Vec::new() }
     }
 
     pub(crate) async fn submit_transaction(
@@ -64,7 +67,10 @@ impl Client {
             let chosen = put.publish.as_ref().map_or(0, |choice| choice.chosen.len());
             encoded_send_bytes_max(&put.message, &put.options) + chosen * NUMBER_BYTES_MAX
         });
-        let bytes_max = settle.chain(put).map(|bytes| bytes + STEP_FIXED_BYTES).sum();
+        let results = transaction.results.iter();
+        let results = results.map(|it| encoded_send_bytes_max(&it.1, &SendOptions::default()));
+        let bytes_max =
+            settle.chain(put).chain(results).map(|bytes| bytes + STEP_FIXED_BYTES).sum();
         let reply = ReplySize::Items(1 + REPLY_ITEMS_PER_MESSAGE * transaction.put.len());
         Ok(self.submit_payload(Payload::Transaction(transaction, ids), bytes_max, reply).await?)
     }
@@ -82,6 +88,35 @@ impl Transaction {
             steps.settle.push((queue.to_owned(), handle.0, settlement));
         }
         self
+    }
+
+    /// Acknowledges a delivery with a result, as [`Queue::complete`](crate::Queue::complete) does.
+    pub fn complete(self, queue: &str, handle: Handle, result: impl Into<Vec<u8>>) -> Self {
+        self.complete_with(queue, handle, Ok(result.into()))
+    }
+
+    /// Like [`complete`](Self::complete), also with the reason for lacking a result.
+    #[doc(hidden)]
+    pub fn complete_with(
+        mut self,
+        queue: &str,
+        handle: Handle,
+        result: Result<Vec<u8>, String>,
+    ) -> Self {
+        if let Ok(steps) = &mut self.steps {
+            let (ordinal, options) = (steps.settle.len() as u32, SendOptions::default());
+            let prepared = result.and_then(|body| {
+                let result = NewMessage::default().body(body);
+                self.client
+                    .prepare_with_options(queue, result, &options)
+                    .map_err(|it| it.to_string())
+            });
+            match prepared {
+                Ok(result) => steps.results.push((ordinal, result)),
+                Err(reason) => self.omitted.push((ordinal, reason)),
+            }
+        }
+        self.settle(queue, handle, Settlement::Acknowledge)
     }
 
     /// Sends a message to a queue, which is created if need be.
@@ -123,8 +158,8 @@ impl Transaction {
     ///
     /// After an [unknown outcome](crate::CallError::Unknown), a worker need do nothing: either all has happened, or its
     /// inputs are delivered again.
-    pub async fn commit(self) -> Result<Vec<Published>, QueueError> {
-        let client = self.client.clone();
+    pub async fn commit(mut self) -> Result<Vec<Published>, QueueError> {
+        let (client, mut omitted) = (self.client.clone(), std::mem::take(&mut self.omitted));
         let (steps, ids) = self.finish()?;
         let (mut steps, deadline) = (Arc::new(steps), Instant::now() + client.timeout());
         choose_subscriptions(&mut steps, |topic| client.policy_cache().find(topic));
@@ -137,8 +172,25 @@ impl Transaction {
                 .map(|(index, it)| (index, it.0.as_str(), Handle(it.1))),
         );
         loop {
-            let mut answer = client.submit_transaction(Arc::clone(&steps), ids).await?;
-            let result = read_committed(&steps, &mut answer).await;
+            for (ordinal, reason) in omitted.drain(..) {
+                let (queue, lease, _) = &steps.settle[ordinal as usize];
+                let queue = client.queue(queue);
+                let noted = queue.add_note(Handle(*lease), JobNote::ResultOmitted, &reason);
+                if let Err(error) = Box::pin(noted).await
+                    && error != QueueError::TooOld
+                {
+                    return Err(error);
+                }
+            }
+            let result = match client.submit_transaction(Arc::clone(&steps), ids).await {
+                Ok(mut answer) => read_committed(&steps, &mut answer).await,
+                Err(error) => Err(error),
+            };
+            if let Some(reason) = reason_to_omit(&result).filter(|_| !steps.results.is_empty()) {
+                let results = std::mem::take(&mut Arc::make_mut(&mut steps).results);
+                omitted.extend(results.iter().map(|it| (it.0, reason.clone())));
+                continue;
+            }
             let Some(topic) =
                 topic_with_changed_policies(&result).filter(|_| Instant::now() < deadline)
             else {
@@ -194,6 +246,18 @@ fn choose_subscriptions(
         if let Some(policies) = policies_of(&put.message.to) {
             put.publish = Some(policies.choose(&put.message));
         }
+    }
+}
+
+/// Why a transaction may succeed without its results. A job does not run again for those.
+fn reason_to_omit(result: &Result<Vec<Published>, QueueError>) -> Option<String> {
+    match result.as_ref().err()? {
+        QueueError::BadValue(bad) if bad.place.starts_with("a result") => Some(bad.problem.clone()),
+        error @ (QueueError::TooOld
+        | QueueError::Call(CallError::Rejected(
+            Rejected::TooLarge { .. } | Rejected::NoSpace(_),
+        ))) => Some(error.to_string()),
+        _ => None,
     }
 }
 

@@ -31,6 +31,14 @@ pub const OPERATION_HEADERS_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub const KEY_BYTES_MAX: usize = 512;
 /// The longest reason of a nack, in bytes.
 pub const REASON_BYTES_MAX: usize = 512;
+/// The longest name of a worker in a job's record, in bytes.
+pub const WORKER_NAME_BYTES_MAX: usize = 64;
+/// The longest progress of a job, and the longest reason for its lack of a result, in bytes.
+pub const JOB_NOTE_BYTES_MAX: usize = 128;
+/// How many of its latest attempts a job's record shows, besides the first.
+pub const LATEST_ATTEMPTS_MAX: usize = 4;
+/// The most jobs, or cancellations, in the response to one read.
+pub const JOBS_PER_READ_MAX: usize = 256;
 /// While the state is at its bound, a dead letter keeps only this much of its reason, and so weighs no more than it did
 /// under its lease.
 pub const REASON_BYTES_WHEN_FULL_MAX: usize = 96;

@@ -430,6 +430,8 @@ pub enum WatchOutcome {
     Ready,
     /// No item is available yet. The watcher is woken when [`StateMachine::take_woken`] yields this key.
     Wait(u64),
+    /// Like `Wait`, for an event that no watcher uses up: the key wakes all its watchers at once.
+    WaitForBroadcast(u64),
     /// The watch is malformed. It is answered as ready, so that the caller's next call gets the error.
     Invalid,
 }

@@ -17,6 +17,11 @@ export async function openPage(browser, t, url, options) {
   return page;
 }
 
+export const PHONE = { viewport: { width: 360, height: 740 }, colorScheme: "dark" };
+
+/** Leaves a picture in the folder SCREENSHOTS, if that is set. */
+export const picture = (page, name) => process.env.SCREENSHOTS && page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}.png` });
+
 export const texts = (page, selector) => page.locator(selector).allTextContents();
 export const says = (page, selector, words) => eventually(async () => assert.match(await page.innerText(selector), words));
 export const lists = (page, selector, all) => eventually(async () => assert.deepEqual(await texts(page, selector), all));

@@ -85,7 +85,7 @@ test("browsing shows leases and delays page by page, and takes nothing", async (
 
 test("a queue is created, changed in part, purged and deleted", async () => {
   const limits = { max_age_ms: 9e6, max_bytes: 8e6, max_messages: 7, max_deliveries: 6, max_unused_ms: 5e6, share_bytes: 4e6 };
-  const unset = { abandon_after_ms: null, backoff: null, copy_delay_ms: 0, expired_to: null, keep_dropped_ms: null, overflow: "reject" };
+  const unset = { abandon_after_ms: null, backoff: null, copy_delay_ms: 0, expired_to: null, keep_dropped_ms: null, keep_finished_ms: null, overflow: "reject" };
   const settings = { ...limits, ...unset, dead_letter: "life.dead", grouped: false, paused: false, tags: { team: "a" } };
   assert.deepEqual(await cluster.create("life", settings), settings);
   await call("PUT /queues/life", "", { status: 409 });
@@ -400,6 +400,26 @@ test("a message waits for its date, and its key and its queue's order can be rea
   for (const kind of ["queues", "topics"]) await call(`POST /${kind}/dated/messages?at=${date.toISOString()}&key=${kind}`, "x");
   const { messages } = await call("GET /queues/dated/messages");
   assert.deepEqual(messages.map((it) => [it.until_millis, it.key]), [[+date, "queues"], [+date, "topics"]]);
+});
+
+test("a job is awaited, reports its progress, and completes or is cancelled", async () => {
+  const { id } = await call("POST /queues/tracked/messages?track&key=a/b&header=task%3Dt", "hat");
+  await call("POST /queues/tracked/batch", { messages: [{ body: "boots", track: true, key: "k", headers: [["task", "t"]] }] });
+  const waited = call(`GET /queues/tracked/jobs/${id}?wait=50s`);
+  const [{ handle }, other] = (await call("POST /queues/tracked/receive?max=2&worker=ann")).messages;
+  await call(`POST /queues/tracked/extend?handle=${handle}&progress=half`);
+  await call(`POST /queues/tracked/complete?handle=${handle}`, "grüße");
+  const { state, progress, result, history } = await waited;
+  assert.deepEqual([state, progress, result, history[0].worker], ["completed", "half", "grüße", "ann"]);
+  assert.equal((await call("GET /queues/tracked/jobs/a%2Fb?by=key&task=t&body_max=3")).result, "gr");
+
+  assert.equal((await call("POST /queues/tracked/jobs/k/cancel?by=key&task=t")).state, "running");
+  assert.deepEqual((await call(`POST /queues/tracked/extend?handle=${other.handle}`, "", { status: 409 })).cancelled, [other.handle]);
+  await call(`POST /queues/tracked/nack?handle=${other.handle}`);
+  const first = await call("GET /queues/tracked/jobs?max=1&body_max=1");
+  const rest = await call(`GET /queues/tracked/jobs?after=${first.next}&state=completed`);
+  assert.deepEqual([...first.jobs, ...rest.jobs].map((it) => [it.state, it.body]), [["cancelled", "b"], ["completed", "hat"]]);
+  await call("GET /queues/tracked/jobs/none?by=key", "", { status: 404 });
 });
 
 test("requests outlast the leader, and stale reads the quorum", async () => {

@@ -4,19 +4,15 @@ import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { launch } from "./browser.js";
 import { Cluster, eventually } from "./cluster.js";
-import { confirm, isTidy, lists, openPage, press, says, texts } from "./page.js";
+import { PHONE, confirm, isTidy, lists, openPage, picture, press, says, texts } from "./page.js";
 
 const [cluster, browser] = await Promise.all([Cluster.start(), launch()]);
 after(() => Promise.all([cluster.stop(), browser.close()]));
 
-const PHONE = { viewport: { width: 360, height: 740 }, colorScheme: "dark" };
 const numbered = (prefix, length) => Array.from({ length }, (_, at) => `${prefix}${at}`);
 
 const open = (t, fragment, options) => openPage(browser, t, `${cluster.url}/#${fragment}`, options);
 const kept = async (queue) => (await cluster.call(`GET /queues/${queue}/dropped?max=1`)).kept;
-
-/** Leaves a picture in the folder SCREENSHOTS, if that is set. */
-const picture = (page, name) => process.env.SCREENSHOTS && page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}.png` });
 
 /** Makes a queue with one live message, and `count` dropped ones. */
 async function spill(queue, count) {

@@ -4,7 +4,7 @@ use sim::contract::Workload;
 use sim::lockstep;
 use sim::outcome::{Outcome, Verdict};
 use sim::scenario::WorkloadKind::{
-    self, Cleanup, Contract, Deadlines, Generated, Liveness, Pipeline, Replay, Schedules,
+    self, Cleanup, Contract, Deadlines, Generated, Jobs, Liveness, Pipeline, Replay, Schedules,
     TimeLimits, Workers,
 };
 use sim::scenario::{Fault, Scenario, TimedFault, World};
@@ -65,6 +65,13 @@ fn deadlines_hold_through_stalls_outages_and_wrong_clocks() {
 }
 
 #[test]
+fn records_agree_with_what_became_of_their_jobs() {
+    sweep(World::Lockstep, 20, Jobs);
+    #[cfg(feature = "sim")]
+    [World::Madsim, World::Gateway].into_iter().for_each(|world| sweep(world, 10, Jobs));
+}
+
+#[test]
 fn a_healthy_majority_makes_progress_while_faults_last() {
     sweep(World::Lockstep, 10, Liveness);
 }
@@ -121,9 +128,9 @@ fn the_checker_imports_only_the_standard_library() {
         .expect("a folder")
         .flatten()
         .map(|it| (it.path(), "super::super"));
-    for (file, above) in
-        parts.chain(["checker.rs", "tick_checker.rs"].map(|it| (folder.join(it), "super::")))
-    {
+    for (file, above) in parts.chain(
+        ["checker.rs", "job_checker.rs", "tick_checker.rs"].map(|it| (folder.join(it), "super::")),
+    ) {
         let source = std::fs::read_to_string(&file).expect("text");
         let code = source.split("mod tests {").next().unwrap_or_default();
         assert!(

@@ -10,6 +10,7 @@ mod id_ranges;
 mod jobs;
 mod lasting;
 mod missed;
+mod records;
 mod room;
 mod transient;
 

@@ -29,7 +29,9 @@ from ._failures import Reject, Retry, SoftTimeLimitExceeded
 from ._native import Message, NewMessage, Receipt
 from ._tasks.app import App, Task, TaskOptions
 from ._tasks.call import TaskCall, current_call
+from ._tasks.job import Job, JobCancelledError, JobError, JobFailedError, ResultOmittedError, SentJob
 from ._types import (
+    Attempt,
     Body,
     DropCause,
     DroppedFilter,
@@ -37,6 +39,8 @@ from ._types import (
     DroppedStatus,
     Duration,
     Failure,
+    JobRecord,
+    JobState,
     MessageDetails,
     QueueDescription,
     QueueInfo,
@@ -61,6 +65,7 @@ __all__ = [
     "AsyncSchedule",
     "AsyncTopic",
     "AsyncTransaction",
+    "Attempt",
     "Body",
     "Client",
     "ClosedError",
@@ -77,6 +82,12 @@ __all__ = [
     "InvalidArgumentError",
     "InvalidReplyError",
     "IoError",
+    "Job",
+    "JobCancelledError",
+    "JobError",
+    "JobFailedError",
+    "JobRecord",
+    "JobState",
     "LeaseLostError",
     "Message",
     "MessageDetails",
@@ -94,11 +105,13 @@ __all__ = [
     "Receipt",
     "Reject",
     "ReplyLostError",
+    "ResultOmittedError",
     "Retry",
     "Schedule",
     "ScheduleInfo",
     "ScheduleOptions",
     "SendOptions",
+    "SentJob",
     "Settled",
     "SoftTimeLimitExceeded",
     "SubscribeOptions",

@@ -20,6 +20,8 @@ from ._types import (
     DroppedStatus,
     Duration,
     Failure,
+    JobRecord,
+    JobState,
     MessageDetails,
     QueueDescription,
     QueueInfo,
@@ -117,6 +119,30 @@ class AsyncQueue:
     async def remove(self, id: UUID | str) -> bool:
         """Deletes the message with this id, which cancels its job. Returns whether there was one."""
         return await result_of((await self._queue()).remove(id))
+
+    async def complete(self, message: Message, result: Body) -> Settled:
+        """Acknowledges a message, and stores a result in the record of its job."""
+        return await result_of((await self._queue()).complete(message, result))
+
+    async def progress(self, message: Message, text: str) -> Settled:
+        """Shows the first 128 bytes of `text` in the record of a running job."""
+        return await result_of((await self._queue()).progress(message, text))
+
+    async def record(
+        self, id: UUID | str | None = None, *, key: str | None = None, wait: Duration | None = 0
+    ) -> JobRecord | None:
+        """The newest job with this id or key, once it is finished or `wait` has passed. `None` waits for ever."""
+        return next(iter(await result_of(_native.TrackedJob(await self._queue(), id, key, None).record(wait))), None)
+
+    async def records(
+        self, count: int = 100, *, state: JobState | None = None, after: JobRecord | None = None
+    ) -> list[JobRecord]:
+        """Reads up to 256 jobs, newest first. For the next page, give the last one as `after`."""
+        return await result_of((await self._queue()).records(count, state, after["position"] if after else None))
+
+    async def cancel(self, id: UUID | str | None = None, *, key: str | None = None) -> JobState:
+        """Cancels the newest job with this id or key, and returns its state afterwards."""
+        return await result_of(_native.TrackedJob(await self._queue(), id, key, None).cancel())
 
     async def failure(self, message: Message) -> Failure | None:
         """Why a message that is still in this queue became a dead letter."""

@@ -21,6 +21,8 @@ from ._types import (
     DroppedStatus,
     Duration,
     Failure,
+    JobRecord,
+    JobState,
     MessageDetails,
     QueueDescription,
     QueueInfo,
@@ -209,6 +211,30 @@ class Queue:
     def remove(self, id: UUID | str) -> bool:
         """Deletes the message with this id, which cancels its job. Returns whether there was one."""
         return block_on(self._queue().remove(id))
+
+    def complete(self, message: Message, result: Body) -> Settled:
+        """Acknowledges a message, and stores a result in the record of its job."""
+        return block_on(self._queue().complete(message, result))
+
+    def progress(self, message: Message, text: str) -> Settled:
+        """Shows the first 128 bytes of `text` in the record of a running job."""
+        return block_on(self._queue().progress(message, text))
+
+    def record(
+        self, id: UUID | str | None = None, *, key: str | None = None, wait: Duration | None = 0
+    ) -> JobRecord | None:
+        """The newest job with this id or key, once it is finished or `wait` has passed. `None` waits for ever."""
+        return next(iter(block_on(_native.TrackedJob(self._queue(), id, key, None).record(wait))), None)
+
+    def records(
+        self, count: int = 100, *, state: JobState | None = None, after: JobRecord | None = None
+    ) -> list[JobRecord]:
+        """Reads up to 256 jobs, newest first. For the next page, give the last one as `after`."""
+        return block_on(self._queue().records(count, state, after["position"] if after else None))
+
+    def cancel(self, id: UUID | str | None = None, *, key: str | None = None) -> JobState:
+        """Cancels the newest job with this id or key, and returns its state afterwards."""
+        return block_on(_native.TrackedJob(self._queue(), id, key, None).cancel())
 
     def failure(self, message: Message) -> Failure | None:
         """Why a message that is still in this queue became a dead letter."""

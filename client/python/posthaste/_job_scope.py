@@ -3,6 +3,7 @@
 import asyncio
 import concurrent.futures
 import inspect
+import operator
 import time
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Generator, Iterable
@@ -20,6 +21,8 @@ class HandlerError(TypeError):
 class JobScope:
     def __init__(self) -> None:
         self.open_transactions: set[object] = set()
+        self.value: object = None
+        """What the handler has returned, once that is finished."""
         self._sends: deque[_sends.Send] = deque()
         self._is_open = True
 
@@ -39,15 +42,12 @@ class JobScope:
 
     def finish(self, result: object) -> None:
         """Waits for the futures that the handler has returned and the sends that it has enqueued."""
-        for item in _items(result):
-            while isinstance(item, concurrent.futures.Future):
-                item = item.result()
-            _check_has_run(item)
+        self.value = _with_items(result, [_wait_for(it) for it in _items(result)])
         while not self._is_finished():
             time.sleep(_sends.POLL_SECONDS)
 
     async def finish_async(self, result: object) -> None:
-        await _await_all(result)
+        self.value = await _await_all(result)
         while not self._is_finished():
             await asyncio.sleep(_sends.POLL_SECONDS)
 
@@ -72,14 +72,30 @@ def track(send: _sends.Send) -> None:
     _sends.watch(send)
 
 
-async def _await_all(result: object) -> None:
+def _wait_for(item: object) -> object:
+    while isinstance(item, concurrent.futures.Future):
+        item = item.result()
+    _check_has_run(item)
+    return item
+
+
+async def _await_all(result: object) -> object:
+    values = []
     for item in _items(result):
         if isinstance(item, concurrent.futures.Future):
             item = asyncio.wrap_future(item)
         if inspect.isawaitable(item):
-            await _await_all(await item)
-        else:
-            _check_has_run(item)
+            item = await _await_all(await item)
+        _check_has_run(item)
+        values.append(item)
+    return _with_items(result, values)
+
+
+def _with_items(result: object, values: list[object]) -> object:
+    """`result`, with these values in place of its futures."""
+    if all(map(operator.is_, _items(result), values)):
+        return result
+    return tuple(values) if isinstance(result, tuple) else values if isinstance(result, list | set) else values[0]
 
 
 def _items(result: object) -> Iterable[object]:

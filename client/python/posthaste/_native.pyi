@@ -3,6 +3,8 @@ from os import PathLike
 from typing import Any, Generic, Self, TypedDict, TypeVar, Unpack, final
 from uuid import UUID
 
+from typing_extensions import disjoint_base
+
 from ._types import (
     Body,
     DroppedFilter,
@@ -10,6 +12,8 @@ from ._types import (
     DroppedStatus,
     Duration,
     Failure,
+    JobRecord,
+    JobState,
     MessageDetails,
     QueueDescription,
     QueueInfo,
@@ -40,11 +44,13 @@ __all__ = [
     "Request",
     "Schedule",
     "Topic",
+    "TrackedJob",
     "Worker",
     "connect",
     "exit_with_parent",
     "finished_frame",
     "processor_count",
+    "progress_frame",
     "seconds",
     "size",
 ]
@@ -59,10 +65,11 @@ class NewMessage:
 
     def __new__(cls, body: Body, **options: Unpack[SendOptions]) -> Self: ...
 
-@final
+@disjoint_base
 class Receipt:
     """The confirmation that a quorum has a message on disk."""
 
+    def __new__(cls, receipt: Receipt) -> Self: ...
     @property
     def id(self) -> str: ...
     @property
@@ -133,8 +140,10 @@ def finished_frame(
     number: int,
     outcome: tuple[str, str, float],
     follow_ups: Sequence[tuple[str, bool, NewMessage]],
+    result: bytes | str | None,
     health: tuple[bool, bool, int],
 ) -> bytes: ...
+def progress_frame(number: int, text: str) -> bytes: ...
 def connect(
     nodes: Sequence[str], credentials: str | PathLike[str] | None, timeout: Duration, connect_timeout: Duration
 ) -> Call[Connection]: ...
@@ -148,7 +157,10 @@ class Connection:
     def dropped_status(self) -> Call[DroppedStatus]: ...
     def topics(self) -> Call[list[TopicInfo]]: ...
     def commit(
-        self, inputs: Sequence[Message], outputs: Sequence[tuple[str, bool, NewMessage]]
+        self,
+        inputs: Sequence[Message],
+        outputs: Sequence[tuple[str, bool, NewMessage]],
+        result: bytes | str | None = None,
     ) -> Call[list[Receipt]]: ...
 
 @final
@@ -158,6 +170,9 @@ class Queue:
     def send_many(self, messages: Sequence[NewMessage]) -> Call[list[Receipt]]: ...
     def receive(self, count: int, wait: Duration, lease: Duration) -> Call[list[Message]]: ...
     def ack(self, messages: Sequence[Message]) -> Call[list[Settled]]: ...
+    def complete(self, message: Message, result: Body) -> Call[Settled]: ...
+    def progress(self, message: Message, text: str) -> Call[Settled]: ...
+    def records(self, count: int, state: JobState | None, after: str | None) -> Call[list[JobRecord]]: ...
     def nack(self, messages: Sequence[Message], delay: Duration, reason: str) -> Call[list[Settled]]: ...
     def reject(self, messages: Sequence[Message], reason: str) -> Call[list[Settled]]: ...
     def extend(self, messages: Sequence[Message], lease: Duration) -> Call[list[Settled]]: ...
@@ -173,6 +188,12 @@ class Queue:
     def describe(self) -> Call[QueueDescription]: ...
     def purge(self) -> Call[int]: ...
     def delete(self) -> Call[int]: ...
+
+@final
+class TrackedJob:
+    def __new__(cls, queue: Queue, id: UUID | str | None, key: str | None, task: str | None) -> Self: ...
+    def record(self, wait: Duration | None) -> Call[list[JobRecord]]: ...
+    def cancel(self) -> Call[JobState]: ...
 
 @final
 class Dropped:

@@ -12,7 +12,10 @@ Duration: TypeAlias = float | timedelta | str
 """Seconds, a timedelta, or a string such as "5m"."""
 Settled: TypeAlias = Literal["done", "expired", "gone"]
 """The settlement took effect, the lease was lost, or the message has left the queue."""
-DropCause: TypeAlias = Literal["max_deliveries", "rejected", "size_limit", "max_age", "ttl", "idle_queue", "missed"]
+DropCause: TypeAlias = Literal[
+    "max_deliveries", "rejected", "size_limit", "max_age", "ttl", "idle_queue", "missed", "cancelled"
+]
+JobState: TypeAlias = Literal["waiting", "delayed", "running", "completed", "failed", "cancelled"]
 
 # Consumers in other languages cannot parse NaN.
 encode_json = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode
@@ -36,6 +39,8 @@ class SendOptions(TypedDict, total=False):
     priority: int
     """From 0 to 255; the highest is delivered first."""
     ttl: Duration | None
+    track: bool
+    """Makes the message a job, whose record can be read, awaited and cancelled."""
 
 
 class WorkOptions(TypedDict, total=False):
@@ -92,6 +97,7 @@ class QueueSettings(TopicSettings, total=False):
     abandon_after: Duration | None
     overflow: Literal["reject", "drop-oldest"] | None
     keep_dropped: Duration | None
+    keep_finished: Duration | None
 
 
 class QueueInfo(TypedDict):
@@ -139,6 +145,47 @@ class MessageDetails(TypedDict):
     key: str | None
     """The deduplication key, while it is in effect."""
     key_expires_at_millis: int | None
+
+
+class Attempt(TypedDict):
+    attempt: int
+    started_at_millis: int
+    ended_at_millis: int | None
+    outcome: Literal["completed", "nacked", "rejected", "lease_expired"] | None
+    worker: str | None
+    error: str | None
+
+
+class JobRecord(TypedDict):
+    """What has become of a job."""
+
+    id: str
+    queue: str
+    position: str
+    key: str | None
+    task: str | None
+    headers: dict[str, str]
+    body: bytes
+    state: JobState
+    summary: str
+    """Such as "has failed: out of paper"."""
+    stored_at_millis: int
+    finished_at_millis: int | None
+    attempts: int
+    history: list[Attempt]
+    """The first attempt, and the last four."""
+    progress: str | None
+    cancelling: bool
+    """Whether it still runs, but was cancelled."""
+    cause: str | None
+    """Why it has failed."""
+    error: str | None
+    """That of the last attempt that has ended, unless the job has completed."""
+    held_by: str | None
+    """The other queue that holds a failed job."""
+    result: bytes | None
+    result_omitted: str | None
+    """Why it has completed without the result that it had."""
 
 
 class DroppedFilter(TypedDict, total=False):
@@ -191,6 +238,7 @@ class ScheduleOptions(TypedDict, total=False):
     priority: int
     ttl: Duration | None
     """Counted from the tick."""
+    track: bool
 
 
 class ScheduleInfo(TypedDict):
@@ -205,6 +253,7 @@ class ScheduleInfo(TypedDict):
     group: str | None
     priority: int
     ttl_ms: int | None
+    track: bool
     paused: bool
     next_tick_millis: int | None
     last_tick_millis: int | None

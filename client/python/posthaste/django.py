@@ -7,34 +7,49 @@ import dataclasses
 import functools
 import importlib
 import inspect
+import logging
 import os
 import socket
 import sys
 import threading
 import traceback
 from collections.abc import Awaitable
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from typing import Any, cast
+from uuid import UUID
 
 from asgiref.sync import async_to_sync
+from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.tasks import DEFAULT_TASK_BACKEND_ALIAS, signals, task_backends
 from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.base import TASK_MIN_PRIORITY, TaskContext, TaskError, TaskResult, TaskResultStatus
 from django.tasks.base import Task as DjangoTask
+from django.tasks.exceptions import TaskResultDoesNotExist
 from django.utils import timezone
 from django.utils.json import normalize_json
 from django.utils.module_loading import autodiscover_modules
 
+from ._blocking import Client
 from ._signatures import signature_of
+from ._tasks import codec
 from ._tasks.app import LOW_PRIORITY_SUFFIX, App, Task
 from ._tasks.arguments import flatten
 from ._tasks.call import TaskCall, current_call
+from ._types import JobRecord
 
 __all__ = ["Backend", "app", "app_of"]
 
 _OPTIONS = ("NODES", "CREDENTIALS", "NAME", "RETRIES", "TIME_LIMIT", "SOFT_TIME_LIMIT", "IMPORTS", "OPENTELEMETRY")
 _ENQUEUED_HEADER = "enqueued-at"
+_STATUSES = {
+    "running": TaskResultStatus.RUNNING,
+    "completed": TaskResultStatus.SUCCESSFUL,
+    "failed": TaskResultStatus.FAILED,
+    "cancelled": TaskResultStatus.FAILED,
+}
+
+log = logging.getLogger("posthaste")
 
 app: App
 """The app of the default backend."""
@@ -48,7 +63,7 @@ class Backend(BaseTaskBackend):
     supports_defer = True
     supports_async_task = True
     supports_priority = True
-    supports_get_result = False
+    supports_get_result = True
 
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
@@ -69,6 +84,45 @@ class Backend(BaseTaskBackend):
         )
         result = self._result(task, sender.send(*args, **kwargs).id, now, args, kwargs)
         signals.task_enqueued.send(type(self), task_result=result)
+        return result
+
+    def get_result(self, result_id: str) -> TaskResult:
+        client = Client(self._app._connector)
+        try:
+            id = UUID(str(result_id))
+        except ValueError:
+            raise TaskResultDoesNotExist(result_id) from None
+        for queue in self._app._sources(self._app._queues):
+            if (record := client.queue(queue).record(id)) and record["task"]:
+                return self._result_of(record["task"], record)
+        raise TaskResultDoesNotExist(result_id)
+
+    def _result_of(self, name: str, record: JobRecord) -> TaskResult:
+        # Whoever may send chooses the name, so it must not choose what is imported.
+        known = self._app._tasks.get(name) or app_of(self.alias)._tasks.get(name)
+        if not (task := getattr(known and known._function, "django_task", None)):
+            raise TaskResultDoesNotExist(record["id"])
+        call, history = cast(Any, codec.decode(record["body"].decode())), record["history"]
+        queue = record["queue"].removesuffix(LOW_PRIORITY_SUFFIX)
+        enqueued_at = _date(record["stored_at_millis"])
+        errors = [it["error"] or it["outcome"] for it in history if it["outcome"] not in (None, "completed")]
+        if not errors and record["state"] in ("failed", "cancelled"):
+            errors = [record["summary"]]
+        workers = {it["attempt"]: it["worker"] for it in history}
+        result = dataclasses.replace(
+            self._result(task, record["id"], enqueued_at, call.get("args", []), call.get("kwargs", {})),
+            task=task.using(queue_name=queue, backend=self.alias),
+            status=_STATUSES.get(record["state"], TaskResultStatus.READY),
+            started_at=_date(history[0]["started_at_millis"]) if history else None,
+            last_attempted_at=_date(history[-1]["started_at_millis"]) if history else None,
+            finished_at=_date(record["finished_at_millis"]),
+            errors=[TaskError(exception_class_path=_class_path(it or ""), traceback=it) for it in errors],
+            worker_ids=[workers.get(it) or "unknown" for it in range(1, record["attempts"] + 1)],
+        )
+        if record["result_omitted"]:
+            log.warning("call %s of %s %s", record["id"], name, record["summary"])
+        value = record["result"] and codec.decode(record["result"].decode())
+        object.__setattr__(result, "_return_value", value)
         return result
 
     def _new_app(self) -> App:
@@ -146,6 +200,18 @@ class Backend(BaseTaskBackend):
         unset = dict.fromkeys(["started_at", "last_attempted_at", "finished_at"])
         call = {"task": task, "id": id, "args": args, "kwargs": kwargs, "enqueued_at": enqueued_at}
         return TaskResult(backend=self.alias, status=TaskResultStatus.READY, errors=[], worker_ids=[], **call, **unset)
+
+
+def _date(millis: int | None) -> datetime | None:
+    return None if millis is None else datetime.fromtimestamp(millis / 1_000, UTC if settings.USE_TZ else None)
+
+
+def _class_path(error: str) -> str:
+    """An error begins with the name of its exception, unless the attempt ended with its process or lease."""
+    module, _, name = error.partition(" ")[0].removesuffix(":").rpartition(".")
+    kind = getattr(sys.modules.get(module or "builtins"), name, None)
+    is_known = isinstance(kind, type) and issubclass(kind, BaseException)
+    return f"{module or 'builtins'}.{name}" if is_known else "builtins.Exception"
 
 
 def _context_for(result: TaskResult) -> list[TaskContext]:

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import contextvars
+import functools
 import os
 import random
 import socket
@@ -20,7 +21,7 @@ from ._errors import FailedPreconditionError, UnavailableError, UnsupportedError
 from ._failures import Reject, reason_of
 from ._native import Message
 from ._tasks.app import App
-from ._tasks.call import NAME_HEADER
+from ._tasks.call import NAME_HEADER, Worker
 from ._tasks.execution import decode_call, execute
 from ._types import Duration
 from ._waiting import block_on
@@ -165,8 +166,9 @@ def run_tasks(app: App, *, limit: int = 1_000) -> int:
                 subscriber = subscribers.get(message.queue)
                 if not (name := subscriber.name if subscriber else message.headers.get(NAME_HEADER)):
                     raise Reject(f"the message is not a call of a task: it has no header `{NAME_HEADER}`")
-                follow_ups = execute(*decode_call(app, name, message), app._run_in_test or run, is_limited=False)
-                block_on(client._connect().commit([message], follow_ups))
+                worker = Worker(functools.partial(client.queue(message.queue).progress, message), lambda: False)
+                success = execute(*decode_call(app, name, message, worker), app._run_in_test or run, is_limited=False)
+                block_on(client._connect().commit([message], *success))
             except BaseException as error:
                 client.queue(message.queue).reject(message, reason=reason_of(error))
                 raise

@@ -3,6 +3,7 @@
 use crate::call::{Call, Output, Reply};
 use crate::convert::{Json, Span, counters};
 use crate::error::Error;
+use crate::frames::CallResult;
 use crate::message::{Message, NewMessage, Receipt};
 use crate::process_local::{ProcessLocal, lock};
 use gateway::dropped_forms::status_json;
@@ -223,11 +224,14 @@ impl Connection {
         })
     }
 
-    /// Commits a transaction. Each output has a destination, and says whether that is a topic.
+    /// Commits a transaction. Each output has a destination, and says whether that is a topic. `result` is that of
+    /// the inputs.
+    #[pyo3(signature = (inputs, outputs, result = None))]
     fn commit(
         &self,
         inputs: Vec<PyRef<'_, Message>>,
         outputs: Vec<(String, bool, NewMessage)>,
+        result: Option<CallResult>,
     ) -> Result<Call, Error> {
         let inputs =
             inputs.iter().map(|it| Ok((Arc::clone(&it.queue), it.handle()?, it.job.clone())));
@@ -235,9 +239,16 @@ impl Connection {
         self.call(async move |client| {
             let mut transaction = client.transaction();
             for (queue, handle, _) in &inputs {
-                transaction = transaction.settle(queue, *handle, Settlement::Acknowledge);
+                transaction = match result.clone() {
+                    Some(result) => transaction.complete_with(queue, *handle, result.into()),
+                    None => transaction.settle(queue, *handle, Settlement::Acknowledge),
+                };
             }
-            for (to, is_topic, NewMessage(message, options)) in outputs {
+            for (to, is_topic, mut output) in outputs {
+                if !is_topic {
+                    output.adapt_to(&client.queue(&to)).await?;
+                }
+                let NewMessage(message, options) = output;
                 transaction = match is_topic {
                     true => transaction.publish_with(&to, message, options),
                     false => transaction.send_with(&to, message, options),

@@ -85,8 +85,31 @@ impl Request {
 
 /// A frame from a process. The first empty one says that it is ready, and each further one that its event loop runs.
 #[derive(Encode, Decode)]
-struct Report {
+enum Report {
+    Progress(u64, String),
+    End(End),
+}
+
+/// An encoded return value, or the reason why a call has none.
+#[derive(Clone, Encode, Decode, FromPyObject)]
+pub(crate) enum CallResult {
+    Omitted(String),
+    Value(Vec<u8>),
+}
+
+impl From<CallResult> for Result<Vec<u8>, String> {
+    fn from(result: CallResult) -> Self {
+        match result {
+            CallResult::Omitted(reason) => Err(reason),
+            CallResult::Value(value) => Ok(value),
+        }
+    }
+}
+
+#[derive(Encode, Decode)]
+struct End {
     number: u64,
+    result: Option<CallResult>,
     outcome: String,
     reason: String,
     delay_seconds: f64,
@@ -105,7 +128,7 @@ struct FollowUp {
     body: Vec<u8>,
     options: SendOptions,
     /// The options that their own encoding omits.
-    later_options: (u8, Option<u64>, Option<u64>),
+    later_options: (u8, Option<u64>, Option<u64>, bool),
 }
 
 /// The frame that ends a call. `health` has the last three fields of [`Finished`].
@@ -114,6 +137,7 @@ pub(crate) fn finished_frame(
     number: u64,
     outcome: (String, String, f64),
     follow_ups: Vec<(String, bool, NewMessage)>,
+    result: Option<CallResult>,
     health: (bool, bool, u64),
 ) -> Vec<u8> {
     let ((outcome, reason, delay_seconds), (has_blocked, spoils_process, memory_bytes)) =
@@ -125,12 +149,18 @@ pub(crate) fn finished_frame(
             from: message.from,
             headers: message.headers,
             body: message.body,
-            later_options: (options.priority, options.ttl_millis, options.deliver_at_millis),
+            later_options: (
+                options.priority,
+                options.ttl_millis,
+                options.deliver_at_millis,
+                options.track,
+            ),
             options,
         });
     let follow_ups = follow_ups.collect();
-    frame(&Report {
+    frame(&Report::End(End {
         number,
+        result,
         outcome,
         reason,
         delay_seconds,
@@ -138,7 +168,12 @@ pub(crate) fn finished_frame(
         spoils_process,
         memory_bytes,
         follow_ups,
-    })
+    }))
+}
+
+#[pyfunction]
+pub(crate) fn progress_frame(number: u64, text: String) -> Vec<u8> {
+    frame(&Report::Progress(number, text))
 }
 
 pub(crate) fn frame(content: &impl Encode) -> Vec<u8> {
@@ -146,10 +181,13 @@ pub(crate) fn frame(content: &impl Encode) -> Vec<u8> {
     [&(content.len() as u64).to_be_bytes()[..], &content].concat()
 }
 
-/// `None` if the bytes are not from [`finished_frame`].
-pub(crate) fn read_finished(process: usize, frame: &[u8]) -> Option<Event> {
-    let report: Report = bincode::decode_from_slice(frame, standard()).ok()?.0;
-    let Report { number: call, reason, has_blocked, spoils_process, memory_bytes, .. } = report;
+/// `None` if the bytes are no [`Report`].
+pub(crate) fn read_report(process: usize, frame: &[u8]) -> Option<Vec<Event>> {
+    let report = match bincode::decode_from_slice(frame, standard()).ok()?.0 {
+        Report::Progress(call, text) => return Some(vec![Event::Progress(call, text)]),
+        Report::End(end) => end,
+    };
+    let End { number: call, reason, has_blocked, spoils_process, memory_bytes, .. } = report;
     let outcome = match &*report.outcome {
         "succeeded" => Outcome::Succeeded,
         "failed" => Outcome::Failed(reason),
@@ -162,17 +200,16 @@ pub(crate) fn read_finished(process: usize, frame: &[u8]) -> Option<Event> {
         _ => return None,
     };
     let outputs = report.follow_ups.into_iter().map(FollowUp::into_output).collect();
-    Some(Event::Finished(
-        process,
-        Finished { call, outcome, has_blocked, spoils_process, memory_bytes },
-        outputs,
-    ))
+    let end = Finished { call, outcome, has_blocked, spoils_process, memory_bytes };
+    let returned = report.result.map(|it| Event::Returned(call, it.into()));
+    Some(returned.into_iter().chain([Event::Finished(process, end, outputs)]).collect())
 }
 
 impl FollowUp {
     fn into_output(self) -> Output {
         let Self { to, id, from, headers, body, mut options, later_options } = self;
-        (options.priority, options.ttl_millis, options.deliver_at_millis) = later_options;
+        (options.priority, options.ttl_millis, options.deliver_at_millis, options.track) =
+            later_options;
         (to, posthaste::NewMessage { id, from, to: String::new(), headers, body }, options)
     }
 }

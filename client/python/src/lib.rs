@@ -15,6 +15,7 @@ mod pool;
 mod pool_process;
 mod process_local;
 mod queue;
+mod records;
 mod schedule;
 mod settings;
 mod topic;
@@ -29,10 +30,11 @@ mod _native {
         connection::{Connection, connect},
         convert::{seconds, size},
         dropped::Dropped,
-        frames::{Request, finished_frame},
+        frames::{Request, finished_frame, progress_frame},
         message::{Message, NewMessage, Receipt},
         pool::{Pool, processor_count},
         queue::Queue,
+        records::TrackedJob,
         schedule::Schedule,
         topic::Topic,
         watchdog::exit_with_parent,

@@ -3,11 +3,12 @@
 use crate::call::Output;
 use crate::convert::{Json, Span, in_range, unix_millis};
 use crate::error::Error;
+use client::TASK_HEADER;
 use engine::limits::DELAY_MILLIS_MAX;
 use gateway::dropped_forms::with_drop;
 use posthaste::{
     Accepted, Delivery, DroppedMessage, GROUP_HEADER, Handle, MessageId, Position, Published,
-    SUBJECT_HEADER, SendOptions, Stored,
+    QueueError, SUBJECT_HEADER, SendOptions, Stored,
 };
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
@@ -33,7 +34,7 @@ impl NewMessage {
     #[new]
     #[pyo3(signature = (
         body, *, headers = None, id = None, sender = None, subject = None, delay = None, at = None, group = None,
-        key = None, key_window = None, priority = 0, ttl = None,
+        key = None, key_window = None, priority = 0, ttl = None, track = false,
     ))]
     #[expect(clippy::too_many_arguments, reason = "keyword arguments")]
     fn new(
@@ -49,6 +50,7 @@ impl NewMessage {
         key_window: Option<Span>,
         priority: i64,
         ttl: Option<Span>,
+        track: bool,
     ) -> PyResult<Self> {
         if key.is_none() && key_window.is_some() {
             return Err(Error::invalid("key_window needs a deduplication key; add key=").into());
@@ -74,7 +76,7 @@ impl NewMessage {
         // A date in the past overrides the queue's own delay, which a delay of zero would not.
         options.deliver_at_millis =
             at.map(unix_millis).transpose()?.or(delay.map(Span::millis).filter(|it| *it == 0));
-        options.group = group;
+        (options.group, options.track) = (group, track);
         options.key =
             key.map(|key| (key, key_window.map_or(KEY_WINDOW_MILLIS_DEFAULT, Span::millis)));
         options.ttl_millis = ttl.map(Span::millis);
@@ -83,6 +85,14 @@ impl NewMessage {
 }
 
 impl NewMessage {
+    /// Calls of tasks are tracked by default, so a cluster that is too old for that gets them untracked.
+    pub(crate) async fn adapt_to(&mut self, queue: &posthaste::Queue) -> Result<(), QueueError> {
+        if self.1.track && self.0.headers.iter().any(|it| it.0 == TASK_HEADER) {
+            self.1.track = queue.supports_jobs().await?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn batch(messages: Vec<Self>) -> Vec<(posthaste::NewMessage, SendOptions)> {
         messages.into_iter().map(|Self(message, options)| (message, options)).collect()
     }
@@ -124,7 +134,7 @@ pub(crate) fn encode_body(body: &Bound<'_, PyAny>) -> PyResult<Vec<u8>> {
 }
 
 /// The confirmation that a quorum has a message on disk.
-#[pyclass(frozen, module = "posthaste")]
+#[pyclass(frozen, subclass, module = "posthaste")]
 pub(crate) struct Receipt(pub(crate) Published);
 
 impl From<Accepted> for Receipt {
@@ -135,6 +145,12 @@ impl From<Accepted> for Receipt {
 
 #[pymethods]
 impl Receipt {
+    /// For a subclass.
+    #[new]
+    fn new(receipt: &Self) -> Self {
+        Self(receipt.0)
+    }
+
     #[getter]
     fn id(&self) -> String {
         self.0.accepted.id.to_string()

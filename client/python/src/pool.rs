@@ -33,6 +33,7 @@ struct TaskArguments {
     backoff: Option<(Span, Span)>,
     time_limit: Option<Span>,
     is_async: bool,
+    track: bool,
     /// The queue, the cron expression, its time zone, the priority and the time to live.
     schedule: Option<(String, String, String, u8, Option<Span>)>,
     /// The queue, the topic, the pattern and the conditions.
@@ -45,6 +46,7 @@ struct PoolArguments {
     command: Vec<OsString>,
     name: String,
     is_named: bool,
+    worker: String,
     tasks: Vec<TaskArguments>,
     queues: Vec<String>,
     sources: Vec<(String, String, Option<usize>)>,
@@ -85,6 +87,7 @@ impl Pool {
         let app = App {
             name: arguments.name,
             is_named: arguments.is_named,
+            worker: arguments.worker,
             tasks: arguments.tasks.into_iter().map(task).collect::<Result<_, _>>()?,
             queues: arguments.queues.into_iter().collect(),
             sources: sources
@@ -149,7 +152,7 @@ fn task(it: TaskArguments) -> Result<Task, Error> {
     let mut trigger = None;
     if let Some((queue, cron, zone, priority, ttl)) = it.schedule {
         let mut settings = ScheduleSettings::new(cron).time_zone(zone).body("{}");
-        settings.priority = priority;
+        (settings.priority, settings.track) = (priority, it.track);
         settings.ttl_millis = ttl.map(|it| it.0.as_millis().try_into().unwrap_or(u64::MAX));
         // Before any schedule is removed in favour of this one.
         settings.validate(&name).map_err(|error| invalid("schedule", error.to_string()))?;
@@ -191,6 +194,7 @@ impl Processes {
             Command::Start(slot) => return self.start(slot),
             Command::Run(slot, call) => (slot, Order::Write(frame(&Request::of(*call, None)))),
             Command::Cancel(slot, call) => {
+                self.order(slot, Order::NoteCancelled(call));
                 (slot, Order::Write(frame(&Request::cancellation(call))))
             }
             Command::Stop(slot) => (slot, Order::Write(frame(&()))),
@@ -203,7 +207,11 @@ impl Processes {
             }
             Command::Log(severity, text) => return add_line(&self.log, severity, text),
         };
-        // The process may just have exited.
+        self.order(slot, order);
+    }
+
+    /// The process may just have exited.
+    fn order(&self, slot: usize, order: Order) {
         let _running = self.slots[slot].orders.as_ref().map(|it| it.send(order));
     }
 

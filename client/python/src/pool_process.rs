@@ -1,9 +1,10 @@
 //! One pool process, from its start to its end. `posthaste/_tasks/child.py` is the other side.
 //!
 //! Beside a socket for `frames`, the two share a file of *notes*, which outlasts a crash: the number of the call whose
-//! code is running, that of the last call that began, and then whatever Python's `faulthandler` writes.
+//! code is running, that of the last call that began, that of the last that was cancelled, and then whatever
+//! Python's `faulthandler` writes.
 
-use crate::frames::read_finished;
+use crate::frames::read_report;
 use client::tasks::{Event, Exit};
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
@@ -24,7 +25,8 @@ use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-const NUMBERS_BYTES: usize = 16;
+const NUMBERS_BYTES: usize = 24;
+const CANCELLED_OFFSET: u64 = 16;
 const STACKS_BYTES_MAX: usize = 64 << 10;
 /// The time for a process to write its stacks.
 const DUMP_TIME: Duration = Duration::from_millis(100);
@@ -35,7 +37,11 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub(crate) enum Order {
     Write(Vec<u8>),
-    Kill { wants_stack: bool },
+    /// A blocking call reads no frames, so it finds this in the notes.
+    NoteCancelled(u64),
+    Kill {
+        wants_stack: bool,
+    },
 }
 
 /// Returns once the process and its group are gone, with the stacks that it has written.
@@ -49,7 +55,7 @@ pub(crate) async fn run_process(
         let notes = anonymous_file()?;
         notes.set_len(NUMBERS_BYTES as u64)?;
         let (child, socket) = spawn(command, &notes)?;
-        let status = attend(child, socket, slot, orders, events).await?;
+        let status = attend(child, socket, &notes, slot, orders, events).await?;
         let mut bytes = vec![0; NUMBERS_BYTES + STACKS_BYTES_MAX];
         let length = notes.read_at(&mut bytes, 0)?.max(NUMBERS_BYTES);
         let number = |at: usize| u64::from_ne_bytes(bytes.as_chunks().0[at]);
@@ -97,6 +103,7 @@ fn spawn(command: &[OsString], notes: &File) -> io::Result<(Child, UnixStream)> 
 async fn attend(
     mut child: Child,
     mut socket: UnixStream,
+    notes: &File,
     slot: usize,
     mut orders: mpsc::UnboundedReceiver<Order>,
     events: &mpsc::UnboundedSender<Event>,
@@ -110,6 +117,9 @@ async fn attend(
         loop {
             match orders.recv().await {
                 Some(Order::Write(frame)) => drop(frames.send(frame)),
+                Some(Order::NoteCancelled(call)) => {
+                    drop(notes.write_all_at(&call.to_ne_bytes(), CANCELLED_OFFSET));
+                }
                 Some(Order::Kill { wants_stack: true }) => {
                     let _running = kill_process(pid, Signal::USR2);
                     return sleep(DUMP_TIME).await;
@@ -148,12 +158,12 @@ async fn read_frames(socket: ReadHalf<'_>, slot: usize, events: &mpsc::Unbounded
         {
             return;
         }
-        let event = match length {
-            0 if std::mem::replace(&mut is_ready, true) => Some(Event::Alive(slot)),
-            0 => Some(Event::Ready(slot)),
-            _ => read_finished(slot, &frame),
+        let read = match length {
+            0 if std::mem::replace(&mut is_ready, true) => Some(vec![Event::Alive(slot)]),
+            0 => Some(vec![Event::Ready(slot)]),
+            _ => read_report(slot, &frame),
         };
-        if event.is_none_or(|it| events.send(it).is_err()) {
+        if read.is_none_or(|all| all.into_iter().any(|it| events.send(it).is_err())) {
             return;
         }
     }

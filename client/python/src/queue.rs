@@ -4,7 +4,7 @@ use crate::call::{Call, Output, WithWarnings};
 use crate::connection::Connection;
 use crate::convert::{Json, Span, counters, in_range};
 use crate::error::Error;
-use crate::message::{Message, NewMessage, Receipt, Source, parse_id};
+use crate::message::{Message, NewMessage, Receipt, Source, encode_body, parse_id};
 use crate::settings::{Changes, Settings};
 use client::Withdrawal;
 use gateway::schedule_forms::schedule_json;
@@ -72,6 +72,22 @@ impl Queue {
 
     fn ack(&self, messages: Vec<PyRef<'_, Message>>) -> Result<Call, Error> {
         self.settle(&messages, Settlement::Acknowledge, String::new())
+    }
+
+    fn complete(&self, message: &Message, result: &Bound<'_, PyAny>) -> PyResult<Call> {
+        self.check_owns(message)?;
+        let (handle, result) = (message.handle()?, encode_body(result)?);
+        Ok(self.call(async move |queue| Ok(name_of(queue.complete(handle, result).await?)))?)
+    }
+
+    fn progress(&self, message: &Message, text: String) -> Result<Call, Error> {
+        self.check_owns(message)?;
+        let handle = message.handle()?;
+        self.call(async move |queue| Ok(name_of(queue.report_progress(handle, &text).await?)))
+    }
+
+    fn records(&self, count: i64, state: Option<&str>, after: Option<&str>) -> Result<Call, Error> {
+        crate::records::list(self, count, state, after)
     }
 
     fn nack(
@@ -215,7 +231,7 @@ impl Queue {
 
     fn send_in_order<T: Output>(
         &self,
-        messages: Vec<NewMessage>,
+        mut messages: Vec<NewMessage>,
         output: fn(Vec<Accepted>) -> T,
     ) -> Result<Call, Error> {
         let (name, is_transient) = (Arc::clone(&self.name), self.has_transient_ids);
@@ -225,7 +241,13 @@ impl Queue {
                 (session.client.queue(&*name).provided(precondition), session.hold_later_calls());
             let queue = if is_transient { queue.with_transient_ids() } else { queue };
             async move {
-                let enqueued = queue.enqueue(NewMessage::batch(messages)).await;
+                let enqueuing = async {
+                    for message in &mut messages {
+                        message.adapt_to(&queue).await?;
+                    }
+                    queue.enqueue(NewMessage::batch(messages)).await
+                };
+                let enqueued = enqueuing.await;
                 drop(order);
                 reply.send(async { Ok(output(enqueued?.await?)) }.await);
             }
@@ -254,11 +276,7 @@ impl Queue {
                 return Ok(Vec::new());
             }
             let results = queue.settle(&deliveries).reason(&reason).await?;
-            Ok(Vec::from_iter(results.into_iter().map(|result| match result {
-                Settled::Done => "done",
-                Settled::Expired => "expired",
-                Settled::Gone => "gone",
-            })))
+            Ok(Vec::from_iter(results.into_iter().map(name_of)))
         })
     }
 
@@ -270,6 +288,14 @@ impl Queue {
         Err(Error::invalid(format!(
             "the message is from queue `{its}`, not `{own}`; make the call on that queue"
         )))
+    }
+}
+
+fn name_of(settled: Settled) -> &'static str {
+    match settled {
+        Settled::Done => "done",
+        Settled::Expired => "expired",
+        Settled::Gone => "gone",
     }
 }
 

@@ -46,6 +46,10 @@ async def record(context, value):
     seen.append((value, context.attempt, context.task_result.id == posthaste.current_call().id))
 
 @task
+def halve(number):
+    return {"half": number / 2}
+
+@task
 async def count_users():
     seen.append(await User.objects.acount())
 
@@ -65,9 +69,22 @@ class Tests(TestCase):
         result = record.using(priority=100).enqueue("high")
         run_tasks(posthaste.django.app)
         self.assertEqual(seen, [(it, 1, True) for it in ("high", [1, 2], "low")])
-        self.assertFalse(record.get_backend().supports_get_result)
-        self.assertRaises(NotImplementedError, result.refresh)
+        result.refresh()
+        self.assertEqual((result.status, result.attempts, result.args), ("SUCCESSFUL", 1, ["high"]))
         self.assertRaises(TypeError, record.enqueue, timezone.now())
+
+    def test_results(self):
+        from django.tasks.exceptions import TaskResultDoesNotExist
+        low, broken, cancelled = halve.using(priority=-1).enqueue(5), halve.enqueue("x"), halve.enqueue(1)
+        self.assertEqual(halve.get_result(low.id).status, "READY")
+        posthaste.connect().queue("default").cancel(cancelled.id)
+        self.assertRaises(TypeError, run_tasks, posthaste.django.app)
+        run_tasks(posthaste.django.app)
+        self.assertEqual(asyncio.run(halve.aget_result(low.id)).return_value, {"half": 2.5})
+        broken.refresh(), cancelled.refresh()
+        self.assertEqual([broken.status, cancelled.status, broken.errors[0].exception_class], ["FAILED", "FAILED", TypeError])
+        for id in ("17", "8590d130-3b5b-4025-9360-d9fcb5734fc5"):
+            self.assertRaises(TaskResultDoesNotExist, halve.get_result, id)
 
     def test_the_defaults_of_all_senders_rank_equally(self):
         other = posthaste.django.app.task(lambda it: seen.append((it,)), name="other")

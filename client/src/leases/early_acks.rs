@@ -18,6 +18,11 @@ impl WorkerLeases {
         leases
     }
 
+    pub(crate) fn find(&self, queue: &str, handle: Handle) -> Option<Arc<Lease>> {
+        let all = lock(&self.0);
+        all.iter().filter(|it| it.0 == queue).find_map(|it| it.1.upgrade()?.find(handle))
+    }
+
     /// Must be called before acknowledgements are sent. Each has its index in the call, its queue and its handle.
     pub(crate) fn begin_acks<'a>(
         &self,

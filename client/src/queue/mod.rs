@@ -8,8 +8,10 @@ pub mod compact;
 mod dropped;
 mod everyday;
 mod failures;
+mod level;
 mod order;
 mod receive;
+mod records;
 mod schedule;
 mod send;
 mod settle;
@@ -17,6 +19,7 @@ mod settle;
 pub use crate::error::QueueError;
 pub use dropped::{DroppedList, DroppedMessage};
 pub use receive::{Receive, Received};
+pub use records::{JobList, JobRecord};
 pub use schedule::Schedule;
 pub(crate) use send::encoded_send_bytes_max;
 pub use settle::Settle;
@@ -127,6 +130,10 @@ impl Queue {
             self.read_description().await?.1.ok_or_else(|| self.refusal_error(Refusal::NoQueue))?;
         change::name_implied_overflow(&mut description.settings);
         Ok(description)
+    }
+
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
     }
 
     pub(crate) fn worker_leases(&self) -> &WorkerLeases {
@@ -248,7 +255,7 @@ impl Queue {
     async fn submit(&self, action: Action, options: CallOptions) -> Result<Answer, QueueError> {
         check_queue(&self.name).map_err(invalid)?;
         let reply = match &action {
-            Action::Receive { max, .. } => {
+            Action::Receive { max, .. } | Action::ReceiveAs { max, .. } => {
                 ReplySize::Deliveries(REPLY_ITEMS_PER_MESSAGE * *max as usize)
             }
             Action::Settle(held) => ReplySize::Items(held.len()),

@@ -11,7 +11,7 @@ use engine::hlc::Hlc;
 use engine::limits;
 use queues::{
     Action, CallOptions, DeliveryInfo, LeaseRef, Origin, Outcome, OutcomeDetail, Precondition,
-    ReceiveMode, Settlement,
+    ReceiveMode, Settlement, truncate_reason,
 };
 use std::fmt;
 use std::pin::Pin;
@@ -66,10 +66,16 @@ pub struct Receive<'a> {
     max: u32,
     mode: ReceiveMode,
     wait: Option<Duration>,
+    worker: &'a str,
     started: Option<Started<'a, Vec<Received>>>,
 }
 
-impl Receive<'_> {
+impl<'a> Receive<'a> {
+    /// Names the consumer in the records of jobs, with the first 64 bytes of `name`.
+    pub fn worker(self, name: &'a str) -> Self {
+        Self { worker: truncate_reason(name, limits::WORKER_NAME_BYTES_MAX), ..self }
+    }
+
     /// Long-polls: waits up to `wait` for the first message. The client's timeout begins after that.
     ///
     /// Such a receive is cancel-safe, unless the handle has a precondition. If it is dropped, its messages go to this
@@ -83,8 +89,8 @@ impl Future for Receive<'_> {
     type Output = Result<Vec<Received>, QueueError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { queue, max, mode, wait, .. } = *self;
-        let attempt = move || queue.receive_once(max, mode, wait.is_some());
+        let Self { queue, max, mode, wait, worker, .. } = *self;
+        let attempt = move || queue.receive_once(max, mode, worker, wait.is_some());
         let started = self.started.get_or_insert_with(|| match wait {
             Some(wait) => Box::pin(queue.long_poll(wait, attempt)),
             None => Box::pin(attempt()),
@@ -105,7 +111,7 @@ impl Queue {
     /// Without that, it returns at once if the queue is empty. If it is dropped, leased messages return when their lease
     /// ends, and messages removed on delivery are lost.
     pub fn receive(&self, max: u32, mode: ReceiveMode) -> Receive<'_> {
-        Receive { queue: self, max, mode, wait: None, started: None }
+        Receive { queue: self, max, mode, wait: None, worker: "", started: None }
     }
 
     /// Waits at most `wait` for a message that a receive would get, and returns whether one came. Each message wakes
@@ -221,13 +227,18 @@ impl Queue {
         &self,
         max: u32,
         mode: ReceiveMode,
+        worker: &str,
         is_long_poll: bool,
     ) -> Result<Vec<Received>, QueueError> {
         let is_resumable =
             is_long_poll && self.precondition == Precondition::None && self.options.once.is_none();
         let mut options = CallOptions::default();
         (options.once, options.is_detailed) = (self.options.once, true);
-        let submit = self.submit(Action::Receive { max, mode }, options);
+        let action = match !worker.is_empty() && Box::pin(self.supports_jobs()).await? {
+            true => Action::ReceiveAs { max, mode, worker: worker.to_owned() },
+            false => Action::Receive { max, mode },
+        };
+        let submit = self.submit(action, options);
         if is_resumable {
             let (abandoned, decode) =
                 (&self.client.shared.unfinished.receives, |it| self.decode_received(it));

@@ -59,6 +59,13 @@ impl Schedule {
     }
 
     async fn perform(&self, action: ScheduleAction) -> Result<(), QueueError> {
+        // An older leader would blame a header.
+        if let ScheduleAction::Create(it) | ScheduleAction::Set(it) = &action
+            && it.track
+            && !self.queue.supports_jobs().await?
+        {
+            return Err(QueueError::TooOld);
+        }
         let action = Action::Schedule { name: self.name.clone(), action };
         self.queue.change(|_| Ok(action.clone())).await.map(drop)
     }

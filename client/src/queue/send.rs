@@ -12,7 +12,7 @@ use queues::{Accepted, Action, Message, Operation, Outcome, Precondition, Reply,
 use std::sync::{Arc, OnceLock};
 
 /// Upper bound on the encoded size of a message's send options, excluding its group and deduplication key.
-const OPTIONS_FIXED_BYTES: usize = 9 * 9 + 2;
+const OPTIONS_FIXED_BYTES: usize = 10 * 9 + 2;
 
 type Prepared = (Message, SendOptions);
 /// Where the background task leaves the first of the sequence ids with which it has replaced the generated ones.

@@ -54,6 +54,14 @@ pub enum WorkEvent {
         /// The number of the delivery, from 1.
         attempt: u32,
     },
+    /// A job was cancelled, and has not completed. The handler no longer runs.
+    #[non_exhaustive]
+    Cancelled {
+        /// The message's id.
+        id: MessageId,
+        /// The number of the delivery, from 1.
+        attempt: u32,
+    },
     /// A call to the cluster has failed.
     CallFailed(QueueError),
     /// All recent jobs of one kind have failed, so the worker retries one of them per interval until one succeeds.
@@ -89,6 +97,9 @@ impl fmt::Display for WorkEvent {
             Self::CallFailed(error) => write!(f, "a call to the cluster has failed: {error}"),
             Self::Deleted { id, attempt } => {
                 write!(f, "message {id} was deleted, so attempt {attempt} is cancelled")
+            }
+            Self::Cancelled { id, attempt } => {
+                write!(f, "job {id} was cancelled, so attempt {attempt} is stopped")
             }
             Self::Throttled { failures, interval_max, task } => {
                 let of = task.as_ref().map(|it| format!(" of task {it:?}")).unwrap_or_default();

@@ -187,12 +187,14 @@ impl<'a> Intake<'a> {
 
     /// Makes one receive for each slot, and returns how many messages came.
     async fn receive(&mut self, slots: Vec<OwnedSemaphorePermit>) -> Result<usize, QueueError> {
-        let (queue, lease, asked_at) = (self.queue, self.options.lease, Instant::now());
+        let (queue, options) = (self.queue, self.options);
+        let is_named = !options.name.is_empty() && queue.supports_jobs().await?;
+        let (name, lease, asked_at) =
+            (is_named.then_some(&*options.name), options.lease, Instant::now());
         let mode = ReceiveMode::Lease { millis: millis(lease) };
         let mut calls = Vec::with_capacity(slots.len());
         for slot in slots {
-            let options = ReceiveOptions { max: 1, mode, wait: Duration::ZERO };
-            calls.push((slot, start(queue.receive_compact(options)).await));
+            calls.push((slot, start(receive_one(queue, mode, name)).await));
         }
         let (mut count, mut failure) = (0, None);
         for (slot, call) in calls {
@@ -313,4 +315,15 @@ impl<'a> Intake<'a> {
             sleep(RETRY_PAUSE).await;
         }
     }
+}
+
+async fn receive_one(
+    queue: &Queue,
+    mode: ReceiveMode,
+    worker: Option<&str>,
+) -> Result<Vec<Delivery>, QueueError> {
+    let Some(name) = worker else {
+        return queue.receive_compact(ReceiveOptions { max: 1, mode, wait: Duration::ZERO }).await;
+    };
+    Ok(queue.receive(1, mode).worker(name).await?.into_iter().map(|it| it.delivery).collect())
 }

@@ -6,8 +6,8 @@ use super::options::WorkOptions;
 use super::settler::{Held, Request, Verdict};
 use crate::error::client_closed_error;
 use crate::leases::Lease;
-use crate::message::Delivery;
-use crate::queue::QueueError;
+use crate::message::{Delivery, Handle};
+use crate::queue::{Queue, QueueError};
 use engine::limits;
 use queues::Settled;
 use std::fmt::Display;
@@ -31,6 +31,31 @@ impl Job {
     /// Acknowledges the message, which removes it. [`Settled::Expired`] means that it is delivered again.
     pub async fn ack(self) -> Result<Settled, QueueError> {
         self.guard.settle_and_wait(Verdict::Ack).await
+    }
+
+    /// Like [`ack`](Self::ack), with a result for the job's record; see [`Queue::complete`](crate::Queue::complete).
+    pub fn complete<R: Into<Vec<u8>>>(
+        self,
+        result: R,
+    ) -> impl Future<Output = Result<Settled, QueueError>> + use<R> {
+        self.guard.settle_and_wait(Verdict::Complete(Ok(result.into())))
+    }
+
+    /// Shows the first 128 bytes of `text` in the job's record, within a second. Does not wait, and may be called often.
+    pub fn progress(&self, text: impl Display) {
+        self.guard.lease().set_progress(text.to_string());
+    }
+
+    /// Whether the job was cancelled. Its lease is then no longer extended. It completes if it is acknowledged in time,
+    /// and any other end cancels it.
+    #[must_use]
+    pub fn is_cancelled(&self) -> bool {
+        self.guard.lease().is_cancelled()
+    }
+
+    /// Completes within about a second after the job was cancelled.
+    pub async fn cancelled(&self) {
+        self.guard.lease().cancelled().await;
     }
 
     /// Fails the message, which comes again after the [back-off](WorkOptions::backoff). A dead letter keeps `reason`.
@@ -74,6 +99,16 @@ impl Job {
     /// Completes when the lease is lost. Select on it to stop working on a message that another receiver may get.
     pub async fn lost(&self) {
         self.guard.lease().lost().await;
+    }
+}
+
+impl Queue {
+    /// Like [`Job::cancelled`], for the handler of a worker of this client. It never completes for another delivery.
+    pub async fn cancelled(&self, handle: Handle) {
+        match self.worker_leases().find(self.name(), handle) {
+            Some(lease) => lease.cancelled().await,
+            None => std::future::pending().await,
+        }
     }
 }
 
@@ -136,9 +171,18 @@ impl SettleGuard {
         self.submit(Verdict::Return, None);
     }
 
-    /// Gives the message back because its lease is lost, or nearly over. The cluster may still count it as leased.
+    /// Gives the message back because it is cancelled, or its lease is lost or nearly over. The cluster may still count it
+    /// as leased.
     pub(super) fn abandon(mut self) {
         let Held { id, attempt, .. } = *self.held();
+        if self.lease().is_cancelled() {
+            self.options.report(&WorkEvent::Cancelled { id, attempt });
+            if self.is_started {
+                let (reason, delay) = ("the job was cancelled".to_owned(), Some(Duration::ZERO));
+                self.submit(Verdict::Nack { reason, delay }, None);
+            }
+            return;
+        }
         self.options.report(&match self.lease().is_deleted() {
             true => WorkEvent::Deleted { id, attempt },
             false => WorkEvent::LeaseLost { id, attempt },

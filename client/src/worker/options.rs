@@ -34,6 +34,8 @@ pub struct WorkOptions {
     pub(super) backoff: Option<RetryDelays>,
     pub(super) time_limit: Option<Duration>,
     pub(super) grace: Duration,
+    pub(super) cancel_grace: Duration,
+    pub(super) name: String,
     pub(super) ends_when_empty: bool,
     /// Whether a job may have to wait for others. Not for a stream, whose reader may hold several before it settles one.
     pub(super) runs_jobs_apart: bool,
@@ -56,6 +58,8 @@ impl Default for WorkOptions {
             backoff: None,
             time_limit: None,
             grace: GRACE_DEFAULT,
+            cancel_grace: Duration::ZERO,
+            name: String::new(),
             ends_when_empty: false,
             runs_jobs_apart: false,
             isolated_attempt_min: 0,
@@ -97,6 +101,17 @@ impl WorkOptions {
     /// Sets how long a stop waits for running handlers before it cancels them. Default 25 s. A stream of jobs ignores it.
     pub fn grace(self, grace: Duration) -> Self {
         Self { grace: grace.min(WAIT_MAX), ..self }
+    }
+
+    /// Lets the handler of a cancelled job go on for this long, within its lease, so that it can react to
+    /// [`Queue::cancelled`](crate::Queue::cancelled). By default it is dropped at once. A stream of jobs ignores it.
+    pub fn cancel_grace(self, grace: Duration) -> Self {
+        Self { cancel_grace: grace.min(WAIT_MAX), ..self }
+    }
+
+    /// Names the worker in the records of jobs, with the first 64 bytes of `name`. By default they show none.
+    pub fn name(self, name: impl Into<String>) -> Self {
+        Self { name: name.into(), ..self }
     }
 
     /// Ends the worker when it holds no message and none is available. It does not wait for delayed messages, such as
@@ -149,6 +164,7 @@ impl WorkOptions {
             | WorkEvent::Rejected { .. }
             | WorkEvent::LeaseLost { .. }
             | WorkEvent::Deleted { .. }
+            | WorkEvent::Cancelled { .. }
             | WorkEvent::Throttled { .. }
             | WorkEvent::Recovered
             | WorkEvent::CallFailed(_) => {

@@ -3,6 +3,7 @@
 use super::error::WorkError;
 use super::job::{Job, SettleGuard};
 use super::options::WorkOptions;
+use super::settler::Verdict;
 use super::trace::job_span;
 use crate::leases::Lease;
 use crate::message::Delivery;
@@ -23,8 +24,8 @@ impl Queue {
     /// Runs `handler` for each message, in a task of its own. `Ok` acknowledges the message. After an error or a panic it
     /// comes again, with a [back-off](WorkOptions::backoff).
     ///
-    /// Leases are extended while handlers run, and a handler whose lease is lost is dropped. The groups of a grouped
-    /// queue stay in order. Dropping this future cancels all handlers, and gives their messages back in the background;
+    /// Leases are extended while handlers run, and a handler whose lease is lost or whose job is cancelled is dropped. The
+    /// groups of a grouped queue stay in order. Dropping this future cancels all handlers, and gives their messages back in the background;
     /// [`work_until`](Self::work_until) stops gracefully.
     ///
     /// ```no_run
@@ -89,7 +90,7 @@ impl Queue {
         F: Future<Output = JobEnd> + Send + 'static,
     {
         options.runs_jobs_apart = options.concurrency > 1;
-        let (grace, time_limit) = (options.grace, options.time_limit);
+        let (grace, limits) = (options.grace, (options.time_limit, options.cancel_grace));
         // Nothing is sent: dropping the receiver cancels the handlers.
         let (cancellation, cancel_on_drop) = mpsc::channel(1);
         let (mut jobs, mut stop) = (self.jobs(options), pin!(stop));
@@ -107,7 +108,7 @@ impl Queue {
             let span = job_span(self.name(), &delivery);
             match span.in_scope(|| catch_unwind(AssertUnwindSafe(|| handler(delivery)))) {
                 Ok(work) => {
-                    let job = run_job(guard, work, time_limit, cancellation.clone());
+                    let job = run_job(guard, work, limits, cancellation.clone());
                     drop(tokio::spawn(job.instrument(span)));
                 }
                 Err(panic) => span.in_scope(|| guard.fail(panic_reason(&*panic), None)),
@@ -140,12 +141,17 @@ pub enum JobEnd {
     LeaseLost,
     /// Like `Failed`, with this delay in place of the back-off; see [`Job::nack_after`].
     RetryAfter(Duration, String),
+    /// Like `Succeeded`, with a result for the job's record; see [`Queue::complete`].
+    Completed(Vec<u8>),
+    /// Like `Succeeded`, with the reason why the job's record lacks its result.
+    #[doc(hidden)]
+    CompletedWithout(String),
 }
 
 async fn run_job(
     guard: SettleGuard,
     work: impl Future<Output = JobEnd>,
-    time_limit: Option<Duration>,
+    (time_limit, cancel_grace): (Option<Duration>, Duration),
     cancellation: mpsc::Sender<Infallible>,
 ) {
     let mut work = Box::pin(work);
@@ -154,17 +160,25 @@ async fn run_job(
         sleep(limit).await;
         format!("the job exceeded its time limit of {limit:?}")
     };
+    let cancelled = async {
+        guard.lease().cancelled().await;
+        sleep(cancel_grace).await;
+    };
     let end = tokio::select! {
         biased;
         () = guard.lease().lost() => JobEnd::LeaseLost,
         () = cancellation.closed() => JobEnd::Interrupted("the worker was stopped".to_owned()),
         end = poll_while_leased(work.as_mut(), guard.lease()) => end,
+        () = cancelled => JobEnd::LeaseLost,
         reason = too_long => JobEnd::Failed(reason),
     };
     // The handler must be gone before another receiver can get its message. Its destructors may panic too.
     let _dropped = catch_unwind(AssertUnwindSafe(|| drop(work)));
     match end {
         JobEnd::Succeeded => guard.ack(),
+        JobEnd::Completed(result) => guard.settle(Verdict::Complete(Ok(result))),
+        JobEnd::CompletedWithout(reason) => guard.settle(Verdict::Complete(Err(reason))),
+        _ if guard.lease().is_cancelled() => guard.abandon(),
         JobEnd::Failed(reason) => guard.fail(reason, None),
         JobEnd::RetryAfter(delay, reason) => guard.fail(reason, Some(delay)),
         JobEnd::Rejected(reason) => guard.reject(reason),

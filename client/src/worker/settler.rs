@@ -7,6 +7,7 @@ use super::admission::{Ending, Ticket};
 use super::backoff::RetryDelays;
 use super::calls::{RETRY_PAUSE, is_transient, start};
 use super::event::WorkEvent;
+use super::extender::begin_progress_report;
 use super::options::WorkOptions;
 use super::throttle::Throttle;
 use crate::api::millis;
@@ -41,6 +42,8 @@ pub(super) struct Held {
 #[derive(Debug)]
 pub(super) enum Verdict {
     Ack,
+    /// With a result, or with the reason for its lack.
+    Complete(Result<Vec<u8>, String>),
     /// Without a delay, a back-off applies.
     Nack {
         reason: String,
@@ -139,7 +142,11 @@ impl<'a> Settler<'a> {
             Verdict::Defer(_) => 3,
             Verdict::Nack { .. } => 4,
             Verdict::Reject { .. } => 5,
+            Verdict::Complete(_) => 6,
         });
+        for request in &*batch {
+            drop(begin_progress_report(&request.held.lease, self.queue).await);
+        }
         let handles = |is_wanted: fn(&Verdict) -> bool| -> Vec<Handle> {
             let wanted = batch.iter().filter(|request| is_wanted(&request.verdict));
             wanted.map(|request| request.held.lease.handle).collect()
@@ -182,6 +189,12 @@ impl<'a> Settler<'a> {
             rejections
                 .push(start(async move { Ok(queue.settle(&one).reason(reason).await?[0]) }).await);
         }
+        // In one transaction, a lost lease would fail the others too.
+        let mut completions = Vec::new();
+        for Request { held, verdict, .. } in &*batch {
+            let Verdict::Complete(result) = verdict else { continue };
+            completions.push(start(queue.complete_with(held.lease.handle, result.clone())).await);
+        }
         let mut results = Vec::new();
         let mut add = |count, answer: Result<Vec<Settled>, QueueError>| match answer {
             Ok(settled) => results.extend(settled.into_iter().map(Ok)),
@@ -195,6 +208,9 @@ impl<'a> Settler<'a> {
             results.push(call.await);
         }
         for call in rejections {
+            results.push(call.await);
+        }
+        for call in completions {
             results.push(call.await);
         }
         results
@@ -232,10 +248,10 @@ impl<'a> Settler<'a> {
         let Held { id, attempt, .. } = request.held;
         match (result, &request.verdict) {
             // `Gone` also answers an acknowledgement that is repeated, or that the handler has made itself.
-            (Ok(Settled::Done | Settled::Gone), Verdict::Ack) => {
+            (Ok(Settled::Done | Settled::Gone), Verdict::Ack | Verdict::Complete(_)) => {
                 self.options.report(&WorkEvent::Acknowledged { id, attempt });
             }
-            (Ok(Settled::Expired), Verdict::Ack) => {
+            (Ok(Settled::Expired), Verdict::Ack | Verdict::Complete(_)) => {
                 self.options.report(&WorkEvent::LeaseLost { id, attempt });
             }
             (Ok(_), _) => {}
@@ -251,7 +267,7 @@ impl<'a> Settler<'a> {
         }
         let backoff_max = self.options.backoff.map(|it| it.max);
         let ending = match request.verdict {
-            Verdict::Ack => Ending::Succeeded,
+            Verdict::Ack | Verdict::Complete(_) => Ending::Succeeded,
             Verdict::Nack { delay: None, .. } => {
                 Ending::Failed { id, backoff_max, penalty: Duration::ZERO }
             }

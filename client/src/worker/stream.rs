@@ -2,7 +2,7 @@
 
 use super::calls::is_cluster_replaced;
 use super::error::WorkError;
-use super::extender::{keep_extending, watch_for_deletions};
+use super::extender::{keep_extending, keep_reporting_progress, watch_long_jobs};
 use super::intake::Intake;
 use super::job::Job;
 use super::options::WorkOptions;
@@ -74,7 +74,7 @@ impl Stream for Jobs {
         }
         loop {
             match ready!(self.received.poll_recv(cx)) {
-                Some(Ok(job)) if job.is_lost() => job.guard.abandon(),
+                Some(Ok(job)) if job.is_lost() || job.is_cancelled() => job.guard.abandon(),
                 Some(Ok(mut job)) => {
                     job.guard.is_started = true;
                     return Poll::Ready(Some(Ok(job)));
@@ -105,7 +105,8 @@ async fn serve(
     let (receives, settlements) = tokio::select! {
         biased;
         never = keep_extending(&leases, &queue, &options) => match never {},
-        never = watch_for_deletions(&leases, &queue) => match never {},
+        never = watch_long_jobs(&leases, &queue) => match never {},
+        never = keep_reporting_progress(&leases, &queue) => match never {},
         ended = async { tokio::join!(receiving, settling) } => ended,
     };
     let receives = receives.into_unsettled();

@@ -65,6 +65,10 @@ pub use protocol::failure::{Backoff, Failure, FailureCause};
 pub use protocol::group_header::GROUP_HEADER;
 pub use protocol::inquiry::Inquiry;
 pub use protocol::invalid::{BadValue, Invalid};
+pub use protocol::job::{
+    Attempt, AttemptOutcome, Cancellation, CompletedJobs, JobInfo, JobNote, JobPage, JobRef,
+    JobState,
+};
 pub use protocol::message::{Browsed, Delivered, LeaseRef, Message, Receipt, ReceiveMode, Sent};
 pub use protocol::operation::{
     Action, CallId, CallOptions, Operation, Precondition, SendOptions, Settlement,

@@ -276,7 +276,6 @@ impl Queues {
             }
             Ok(AcrossQueues::Transaction(it))
                 if !self.state.legacy.has_level(LEVEL_DELIVERY_CONTRACT) && it.needs_level_9()
-                    || !self.state.legacy.has_level(LEVEL_SAFE_DEFAULTS) && it.needs_level_11()
                     || !self.state.legacy.has_level(LEVEL_DROPPED_MESSAGES)
                         && it.put.iter().any(PutView::is_body_unreadable) =>
             {
@@ -328,6 +327,7 @@ fn decode_across_queues(command: &[u8], body_bytes_max: u32) -> Result<AcrossQue
 fn needs_level_11(command: &[u8]) -> bool {
     KeepDropped::decode_with_index(command).is_some_and(|(_, as_of)| as_of.is_some())
         || TopicOperation::decode(command).is_ok_and(|it| it.consent.is_some())
+        || TransactionView::decode(command).is_some_and(|it| it.needs_level_11())
 }
 
 fn bad_value(bad: BadValue) -> Reply {
@@ -466,9 +466,10 @@ impl StateMachine for Queues {
                 WatchOutcome::Ready
             }
             Ok(Query::Available { queue }) => WatchOutcome::Wait(watch_key(&queue)),
-            Ok(Query::Get { .. } | Query::Browse { .. } | Query::List { .. }) | Err(_) => {
+            Ok(Query::Get { .. } | Query::Browse { .. } | Query::List { .. }) => {
                 WatchOutcome::Invalid
             }
+            Err(_) => self.watch_inquiry(query),
         }
     }
 
@@ -533,12 +534,13 @@ impl StateMachine for Queues {
         {
             bodies.extend(messages.iter().map(|(sent, _)| sent.span()));
         } else if let Some(transaction) = TransactionView::decode(command) {
-            bodies.extend(transaction.put.iter().map(|put| put.sending.sent.span()));
+            bodies.extend(transaction.messages().map(|put| put.sending.sent.span()));
         }
     }
 
     fn take_woken(&mut self, keys: &mut Vec<u64>) {
         self.state.queues.take_woken_keys(keys);
+        self.state.messages.take_job_wake_ups(keys);
     }
 
     fn digest(&self) -> u64 {

@@ -24,6 +24,7 @@ struct Watch {
     key: u64,
     until: Micros,
     query: Bytes,
+    is_broadcast: bool,
 }
 
 /// A record that a watcher was woken, kept so that other watchers can be woken if it does not take the item.
@@ -121,7 +122,7 @@ impl ReadQueue {
     }
 
     pub(super) fn remove_watch(&mut self, token: Token) {
-        let Some(Watch { key, until, query }) = self.watches.remove(&token) else { return };
+        let Some(Watch { key, until, query, .. }) = self.watches.remove(&token) else { return };
         self.watches_bytes -= query.len();
         self.deadlines.remove(&(until, token));
         if let Some(tokens) = self.watchers.get_mut(&key) {
@@ -143,11 +144,15 @@ impl ReadQueue {
         Some((token, &self.watches.get(&token)?.query))
     }
 
-    /// Wakes the oldest watcher of `key`.
+    /// Wakes the oldest watcher of `key`, or all that wait for a broadcast.
     fn wake<R>(&mut self, key: u64, effects: &mut Vec<Effect<R>>) {
-        if let Some((token, _)) = self.oldest_watcher(key) {
+        while let Some((token, _)) = self.oldest_watcher(key) {
+            let is_broadcast = self.watches[&token].is_broadcast;
             self.remove_watch(token);
             effects.push(Effect::Respond { token, response: Response::Ready });
+            if !is_broadcast {
+                break;
+            }
         }
     }
 
@@ -345,7 +350,7 @@ impl<S: StateMachine> Engine<S> {
                     .hit_if(self.watch_pool_usage().is_full());
                 Err(Response::Ready)
             }
-            WatchOutcome::Wait(key) => {
+            outcome @ (WatchOutcome::Wait(key) | WatchOutcome::WaitForBroadcast(key)) => {
                 if let Err(rejection) = self.check_watch_limits() {
                     return Err(match until <= now.monotonic {
                         true => Response::TimedOut,
@@ -354,7 +359,8 @@ impl<S: StateMachine> Engine<S> {
                 }
                 // Copy, so that these few bytes do not keep the whole receive buffer alive.
                 let query = Bytes::copy_from_slice(query);
-                self.reads.add_watch(token, Watch { key, until, query });
+                let is_broadcast = outcome != WatchOutcome::Wait(key);
+                self.reads.add_watch(token, Watch { key, until, query, is_broadcast });
                 Ok(())
             }
         }
@@ -410,7 +416,8 @@ impl<S: StateMachine> Engine<S> {
     /// it.
     fn ready_item_for_watcher(&self, key: u64) -> Option<Option<u64>> {
         let (_, query) = self.reads.oldest_watcher(key)?;
-        let is_ready = !matches!(self.machine.watch(query), WatchOutcome::Wait(_));
+        let is_ready =
+            matches!(self.machine.watch(query), WatchOutcome::Ready | WatchOutcome::Invalid);
         is_ready.then(|| self.machine.first_ready(query))
     }
 }

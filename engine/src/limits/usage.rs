@@ -31,6 +31,14 @@ pub mod weight {
     pub const ID_GAP_BYTES: u64 = 2;
     /// The accounted size of a dropped message, in the budget for those.
     pub const DROPPED_MESSAGE_BYTES: u64 = 256;
+    /// The additional accounted size of a job with its first attempt, not counting its texts. Since level 11.
+    pub const JOB_BYTES: u64 = 352;
+    /// The accounted size of each further attempt.
+    pub const ATTEMPT_BYTES: u64 = 64;
+    /// The accounted size of a job's key in the indexes.
+    pub const JOB_KEY_BYTES: u64 = 128;
+    /// The accounted size of each text of a job, not counting its bytes.
+    pub const JOB_TEXT_OVERHEAD_BYTES: u64 = 32;
     /// The accounted size of a deduplication key.
     pub const DEDUP_KEY_BYTES: u64 = 352;
     /// The additional accounted size of a key whose text is kept, not counting its bytes. Since level 9.

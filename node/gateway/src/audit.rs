@@ -54,6 +54,7 @@ pub(crate) fn is_administrative_route(method: &str, template: &str) -> bool {
                 | "batch"
                 | "receive"
                 | "ack"
+                | "complete"
                 | "nack"
                 | "reject"
                 | "extend"

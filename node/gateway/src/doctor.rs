@@ -7,6 +7,7 @@ mod election;
 mod losses;
 mod overdue;
 mod proven_losses;
+mod records;
 mod tasks;
 mod unanswered;
 
@@ -134,6 +135,7 @@ pub struct Examination {
     losses: Result<Vec<Loss>, QueueError>,
     dropped: Option<DroppedStatus>,
     overdue: Vec<(Target, u64)>,
+    evicted_jobs: Vec<(String, queues::CompletedJobs)>,
     definitions: Result<AppliedDefinitions, QueueError>,
     blocked_schedules: Result<Vec<ScheduleInfo>, QueueError>,
     /// Whether the nodes are those of another program than `posthasted`.
@@ -199,6 +201,7 @@ impl Examination {
             definitions,
             blocked_schedules,
             overdue,
+            evicted_jobs,
         ) = tokio::join!(
             client.admin().members(),
             client.admin().time(),
@@ -208,7 +211,8 @@ impl Examination {
             client.dropped_status(),
             client.admin().applied_definitions(),
             client.blocked_schedules(),
-            client.admin().overdue_limits()
+            client.admin().overdue_limits(),
+            client.admin().evicted_jobs()
         );
         let mut nodes = Vec::new();
         for examined in asked {
@@ -223,6 +227,7 @@ impl Examination {
             losses,
             dropped: dropped.ok(),
             overdue: overdue.unwrap_or_default(),
+            evicted_jobs: evicted_jobs.unwrap_or_default().1,
             definitions,
             blocked_schedules,
             is_embedded: client.custom_machine().is_some(),
@@ -274,6 +279,7 @@ impl Examination {
         found.extend(self.usage.iter().flat_map(usage_findings));
         found.extend(self.of_losses(now_millis));
         found.extend(self.overdue.iter().filter_map(overdue::finding));
+        found.extend(self.evicted_jobs.iter().filter_map(|it| records::finding(it, now_millis)));
         found
     }
 

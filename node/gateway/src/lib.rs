@@ -39,6 +39,8 @@ pub mod fuzzing;
 mod gateway;
 mod guard;
 mod health;
+#[doc(hidden)]
+pub mod job_forms;
 mod lifecycle;
 mod listener;
 pub mod metrics;

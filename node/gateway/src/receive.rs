@@ -30,6 +30,8 @@ pub(crate) struct Receive<'a> {
     pub(crate) mode: ReceiveMode,
     /// A receive that is repeated under this id gets the same messages.
     pub(crate) id: Option<CallId>,
+    /// The consumer's name in the records of jobs, if it is not empty.
+    pub(crate) worker: &'a str,
 }
 
 /// Leases on messages that have not reached the HTTP client yet. Dropping this returns the messages to their queue.
@@ -128,15 +130,16 @@ pub(crate) async fn receive_immediately(caller: &Caller, receive: Receive<'_>) -
 
 async fn lease(
     caller: &Caller,
-    Receive { queue, precondition, max, mode, id }: Receive<'_>,
+    Receive { queue, precondition, max, mode, id, worker }: Receive<'_>,
 ) -> Leased {
     let (client, lane) = caller.account.receive_client(caller.edge).await;
     let client = client.with_timeout(CHORE_TIMEOUT);
     let source = client.with_cancellation(&caller.withdrawal).queue(queue).provided(precondition);
     let source = id.into_iter().fold(source, Queue::with_idempotency_key);
     let (queue, resources) = (client.queue(queue), caller.resources.clone());
+    let worker = worker.to_owned();
     let receive = Box::pin(async move {
-        let received = source.receive(max, mode).await?;
+        let received = source.receive(max, mode).worker(&worker).await?;
         drop(lane);
         let unseen = received.iter().filter(|it| !it.is_repeated);
         let returns = Vec::from_iter(unseen.map(|it| (it.delivery.handle, Settlement::Return)));

@@ -88,6 +88,8 @@ impl SettingTable for QueueSettings {
         abandon_after + "_ms": Duration(abandon_after_millis),
         /// Keep dropped messages restorable for this long, instead of the cluster's default; 0s keeps none
         keep_dropped + "_ms": Duration(keep_dropped_millis),
+        /// Track every message as a job, and keep its record for this long after it has completed; 0s keeps none
+        keep_finished + "_ms": Duration(keep_finished_millis),
     };
 }
 

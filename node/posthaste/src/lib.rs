@@ -23,21 +23,22 @@
 #[doc(inline)]
 pub use client::admin;
 pub use client::{
-    Accepted, Backoff, BadValue, Bytes, CallEffect, CallError, Client, ClusterId, Condition,
-    ConnectError, Delivery, Description, DropCause, DroppedFilter, DroppedInfo, DroppedList,
-    DroppedMessage, DroppedProgress, DroppedStatus, DroppedTotals, ErrorKind, Failure,
-    FailureCause, Filter, FilterScope, GROUP_HEADER, Handle, HandleError, Hlc, Invalid, Job,
-    JobEnd, Jobs, Lease, LeaseRef, LeaseToken, LimitReached, LogIndex, MachineAnswer,
-    MachineClient, MachineError, MachineName, Message, MessageDetails, MessageId, Micros,
-    NewMessage, NodeId, OperateError, Options, Order, Origin, Overflow, Pass, PassError, Pool,
-    PoolUse, Position, Precondition, Published, Queue, QueueError, QueueFlow, QueueInfo,
-    QueueSettings, Read, ReadFrom, Reader, Receipt, Receive, ReceiveMode, Received, Redrive,
-    RedriveSkippedMessages, RedriveState, Refusal, Rejected, RemovalCause, Retention, Rights,
-    SCHEDULE_HEADER, SUBJECT_HEADER, Schedule, ScheduleInfo, ScheduleSettings, SeekTo, SendOptions,
-    Sent, Settle, Settled, Settlement, Stored, Subscribed, Subscription, SubscriptionSettings,
-    SubscriptionsOf, TICK_HEADER, Target, TickError, Topic, TopicDescription, TopicInfo,
-    TopicRouting, TopicSettings, Transaction, Unknown, VerifiedSenders, WireError, WorkError,
-    WorkEvent, WorkOptions, Zeroizing,
+    Accepted, Attempt, AttemptOutcome, Backoff, BadValue, Bytes, CallEffect, CallError, Client,
+    ClusterId, CompletedJobs, Condition, ConnectError, Delivery, Description, DropCause,
+    DroppedFilter, DroppedInfo, DroppedList, DroppedMessage, DroppedProgress, DroppedStatus,
+    DroppedTotals, ErrorKind, Failure, FailureCause, Filter, FilterScope, GROUP_HEADER, Handle,
+    HandleError, Hlc, Invalid, Job, JobEnd, JobInfo, JobList, JobRecord, JobRef, JobState, Jobs,
+    Lease, LeaseRef, LeaseToken, LimitReached, LogIndex, MachineAnswer, MachineClient,
+    MachineError, MachineName, Message, MessageDetails, MessageId, Micros, NewMessage, NodeId,
+    OperateError, Options, Order, Origin, Overflow, Pass, PassError, Pool, PoolUse, Position,
+    Precondition, Published, Queue, QueueError, QueueFlow, QueueInfo, QueueSettings, Read,
+    ReadFrom, Reader, Receipt, Receive, ReceiveMode, Received, Redrive, RedriveSkippedMessages,
+    RedriveState, Refusal, Rejected, RemovalCause, Retention, Rights, SCHEDULE_HEADER,
+    SUBJECT_HEADER, Schedule, ScheduleInfo, ScheduleSettings, SeekTo, SendOptions, Sent, Settle,
+    Settled, Settlement, Stored, Subscribed, Subscription, SubscriptionSettings, SubscriptionsOf,
+    TICK_HEADER, Target, TickError, Topic, TopicDescription, TopicInfo, TopicRouting,
+    TopicSettings, Transaction, Unknown, VerifiedSenders, WireError, WorkError, WorkEvent,
+    WorkOptions, Zeroizing,
 };
 #[cfg(feature = "machine")]
 #[doc(inline)]
@@ -60,6 +61,12 @@ struct TopicsGuide;
 #[doc = include_str!("../../../docs/guide/workers.md")]
 #[doc(test(attr(allow(dead_code))))]
 struct WorkersGuide;
+
+/// Likewise for the page on jobs.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/jobs.md")]
+#[doc(test(attr(allow(dead_code))))]
+struct JobsGuide;
 
 /// Likewise for the page on schedules.
 #[cfg(doctest)]

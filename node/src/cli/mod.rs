@@ -52,8 +52,8 @@ pub use bench::unoptimised_build_warning;
 pub use cluster_time::{describe_span, describe_time};
 #[doc(hidden)]
 pub use gateway::{
-    console::state as console, doctor, dropped_forms, error_json, schedule_forms, search,
-    setting_table, topic_forms, warnings,
+    console::state as console, doctor, dropped_forms, error_json, job_forms, schedule_forms,
+    search, setting_table, topic_forms, warnings,
 };
 pub use pages::write_pages;
 pub use server::addresses::{flatten_lists, parse_nodes};

@@ -19,6 +19,7 @@ const KEYS: &[&str] = &[
     "group",
     "priority",
     "ttl",
+    "track",
     "paused",
 ];
 
@@ -104,6 +105,7 @@ fn read_setting(field: Field<'_>, it: &mut ScheduleSettings) -> Parsed<()> {
         "group" => it.group = Some(field.text()?),
         "priority" => it.priority = field.count()?,
         "ttl" => it.ttl_millis = Some(field.millis()?),
+        "track" => it.track = field.flag()?,
         _ => {}
     }
     Ok(())
@@ -119,5 +121,6 @@ fn entries_of(it: &ScheduleSettings) -> Entries {
     entries.text("group", it.group.as_deref());
     entries.count("priority", Some(it.priority.into()));
     entries.millis("ttl", it.ttl_millis);
+    entries.flag("track", it.track);
     entries
 }

@@ -35,6 +35,8 @@ pub enum WorkloadKind {
     Definitions,
     /// Schedules that are replaced, paused and deleted.
     Schedules,
+    /// Jobs that are awaited, cancelled and brought back, and workers that store their results.
+    Jobs,
     /// Producers and consumers that have to make progress while faults last.
     Liveness,
     /// Embedded nodes and clients that read, write and watch a replicated map.

@@ -46,7 +46,9 @@ impl Subject {
 
 #[test]
 fn each_rule_keeps_what_it_drops() {
-    for &cause in DropCause::ALL.iter().filter(|it| **it != DropCause::Missed) {
+    for &cause in
+        DropCause::ALL.iter().filter(|it| !matches!(it, DropCause::Missed | DropCause::Cancelled))
+    {
         let mut it = Subject::with(|it| match cause {
             DropCause::SizeLimit => it.retention.max_bytes = Some(1),
             DropCause::MaxAge => it.retention.max_age_millis = Some(LEASE),

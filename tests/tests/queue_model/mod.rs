@@ -6,6 +6,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
+mod jobs;
 mod operations;
 mod topics;
 
@@ -77,7 +78,7 @@ impl Model {
         };
         self.is_configured |= !put.is_empty()
             || matches!(action, Some(Action::Create(_) | Action::Update(_)))
-            || matches!(&action, Some(Action::Send(all)) if all[0].1.ttl_millis.is_some() || all.iter().any(|it| it.1.key.is_some()));
+            || matches!(&action, Some(Action::Send(all)) if all[0].1.ttl_millis.is_some() || all.iter().any(|it| it.1.key.is_some() || it.1.track));
         let each: Vec<_> = match (command, &reply, &action, Outcome::of(&reply)) {
             (Request::Command(Command::Send { messages }), Reply::SentOne(sent), ..) => {
                 vec![(&messages[0], *sent)]
@@ -97,6 +98,9 @@ impl Model {
             let Receipt { position, stamp, .. } = sent.receipt;
             let body = Body { id: message.id, sent: stamp, position, encoded: message.encode() };
             self.bodies.insert(position, body);
+        }
+        if let Request::Transaction(transaction) = command {
+            self.note_results(context, transaction);
         }
         reply
     }
@@ -201,6 +205,8 @@ enum Step {
     Operate(u64),
     /// Likewise a transaction, an operation on a topic, or one that uses priorities or expiry.
     UseTopics(u64),
+    /// Likewise a request that makes, completes or cancels jobs.
+    UseJobs(u64),
     /// Relocates these messages' bodies to a new entry. If the flag is set, the source is the original position, so a
     /// body that has already moved stays where it is.
     Relocate(Vec<(u8, bool)>),
@@ -354,6 +360,7 @@ impl Run {
             }
             Step::Operate(seed) => return Some(operations::draw(self, *seed)),
             Step::UseTopics(seed) => return Some(topics::draw(self, *seed)),
+            Step::UseJobs(seed) => return Some(jobs::draw(self, *seed)),
             Step::Wait { .. } | Step::Restore | Step::Agree { .. } | Step::Relocate(_) => {
                 return None;
             }

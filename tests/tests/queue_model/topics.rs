@@ -41,7 +41,7 @@ const BOUNDS: [(&str, u64, u64); 13] = [
     ("STATE_BYTES_MAX", 24 * 1024, 28 * 1024),
 ];
 
-fn lower_bounds(seed: u64) -> LoweredBoundsGuard {
+pub(super) fn lower_bounds(seed: u64) -> LoweredBoundsGuard {
     let stream = &mut Stream::new(seed, "bounds");
     let mut lowered = Vec::new();
     for (name, low, high) in BOUNDS {

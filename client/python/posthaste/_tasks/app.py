@@ -28,9 +28,11 @@ from .._types import Duration, SendOptions
 from . import codec
 from .arguments import Parameters, flatten
 from .call import NAME_HEADER, Hook, LossHook, Output, TaskCall, running_call, within
+from .job import Job, SentJob
 
 P = ParamSpec("P")
 R = TypeVar("R")
+V = TypeVar("V")
 H = TypeVar("H", bound=Hook)
 T = TypeVar("T", bound=TransactionBuilder)
 
@@ -55,6 +57,8 @@ class TaskOptions(TypedDict, total=False):
     priority: int
     ttl: Duration | None
     """A call or tick that has waited this long expires."""
+    track: bool
+    """Whether its calls have records and results. True by default."""
     cron: str | None
     tz: str
     topic: str | None
@@ -112,15 +116,15 @@ class App:
         self._run_hooks.append(hook)
         return hook
 
-    def send_many(self, calls: Iterable[str]) -> list[Receipt]:
+    def send_many(self, calls: Iterable[str]) -> list[SentJob[Any]]:
         """Sends up to 4,096 calls from `Task.prepare` atomically, and returns once a quorum has them on disk."""
-        transaction = _transaction_of(calls, Client(self._connector).transaction)
-        return transaction.commit() if transaction else []
+        transaction, names = _transaction_of(calls, Client(self._connector).transaction)
+        return self._jobs(names, transaction.commit() if names else [])
 
-    async def send_many_async(self, calls: Iterable[str]) -> list[Receipt]:
+    async def send_many_async(self, calls: Iterable[str]) -> list[SentJob[Any]]:
         """Like `send_many`, without blocking the event loop."""
-        transaction = _transaction_of(calls, AsyncClient(self._connector).transaction)
-        return await transaction.commit() if transaction else []
+        transaction, names = _transaction_of(calls, AsyncClient(self._connector).transaction)
+        return self._jobs(names, await transaction.commit() if names else [])
 
     def publish_follow_up(self, topic: str, body: object, **options: Unpack[SendOptions]) -> None:
         """Publishes a message if the current task succeeds, in one transaction with its acknowledgement."""
@@ -134,6 +138,14 @@ class App:
                     flatten(body, is_complete=True), default=_as_text, separators=(",", ":"), allow_nan=False
                 )
             _add(follow_ups, (topic, True, new_message("publish_follow_up", body, options | {"headers": call.headers})))
+
+    def _jobs(self, names: list[tuple[str, str]], receipts: list[Receipt]) -> list[SentJob[Any]]:
+        """`names` has the queue and the task of each call."""
+        jobs: list[SentJob[Any]] = []
+        for (queue, name), receipt in zip(names, receipts):
+            decode = task._decode_result if (task := self._tasks.get(name)) else _decode_plain
+            jobs.append(SentJob(receipt)._bind(self._connector, queue, (receipt.id, None, None), decode))
+        return jobs
 
     def _follow_ups_of_current(self, method: str, target: str) -> list[Output]:
         current = running_call.get(None)
@@ -180,7 +192,7 @@ class Task(Generic[P, R]):
         self._topic, self._match, self._where = options.get("topic"), options.get("match"), options.get("where", ())
         self._subscriber_queue = ".".join(filter(None, [app._name, self.name, "events"]))
         self._cron, self._tz = options.get("cron"), str(options.get("tz", "UTC"))
-        self._options: SendOptions = {"priority": options.get("priority", 0)}
+        self._options: SendOptions = {"priority": options.get("priority", 0), "track": options.get("track", True)}
         if (ttl := options.get("ttl")) is not None:
             self._options["ttl"] = ttl
         self._validate()
@@ -202,21 +214,43 @@ class Task(Generic[P, R]):
             self._app._queues[other.queue] = None
         return other
 
-    def send(self, /, *args: P.args, **kwargs: P.kwargs) -> Receipt:
+    @overload
+    def send(self: "Task[P, Coroutine[Any, Any, V]]", /, *args: P.args, **kwargs: P.kwargs) -> SentJob[V]: ...
+    @overload
+    def send(self, /, *args: P.args, **kwargs: P.kwargs) -> SentJob[R]: ...
+    def send(self, /, *args: Any, **kwargs: Any) -> SentJob[Any]:
         """Sends a call, and returns once a quorum has it on disk."""
         with within(self._app._send_hooks, call := self._new_call(args, kwargs)):
             body, options = self._encode(call)
             receipt = Client(self._app._connector).queue(call.queue).send(body, **options)
             call.id = receipt.id
-            return receipt
+            return self._sent(call.queue, receipt)
 
-    async def send_async(self, /, *args: P.args, **kwargs: P.kwargs) -> Receipt:
+    @overload
+    async def send_async(
+        self: "Task[P, Coroutine[Any, Any, V]]", /, *args: P.args, **kwargs: P.kwargs
+    ) -> SentJob[V]: ...
+    @overload
+    async def send_async(self, /, *args: P.args, **kwargs: P.kwargs) -> SentJob[R]: ...
+    async def send_async(self, /, *args: Any, **kwargs: Any) -> SentJob[Any]:
         """Like `send`, without blocking the event loop."""
         with within(self._app._send_hooks, call := self._new_call(args, kwargs)):
             body, options = self._encode(call)
             receipt = await AsyncClient(self._app._connector).queue(call.queue).send(body, **options)
             call.id = receipt.id
-            return receipt
+            return self._sent(call.queue, receipt)
+
+    @overload
+    def find(
+        self: "Task[P, Coroutine[Any, Any, V]]", id: UUID | str | None = None, *, key: str | None = None
+    ) -> Job[V]: ...
+    @overload
+    def find(self, id: UUID | str | None = None, *, key: str | None = None) -> Job[R]: ...
+    def find(self, id: UUID | str | None = None, *, key: str | None = None) -> Job[Any]:
+        """A handle on the newest call with this id or key, which need not exist."""
+        if (id is None) == (key is None):
+            raise InvalidArgumentError("give either the id of a call or key=")
+        return Job()._bind(self._app._connector, self.queue, (id, key, self.name), self._decode_result)
 
     def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> str:
         """A call as text, for `App.send_many`. It may be stored, and sent by another process."""
@@ -230,6 +264,22 @@ class Task(Generic[P, R]):
             call = self._new_call(args, kwargs)
         with within(self._app._send_hooks, call), _refusing_follow_up():
             _add(follow_ups, (call.queue, False, new_message("follow_up", *self._encode(call))))
+
+    def _sent(self, queue: str, receipt: Receipt) -> SentJob[Any]:
+        return SentJob(receipt)._bind(self._app._connector, queue, (receipt.id, None, None), self._decode_result)
+
+    def _encode_result(self, value: object) -> bytes | str | None:
+        """The task has done its work, so a value that cannot be stored gives a reason instead of an error."""
+        if value is None:
+            return None
+        try:
+            return codec.encode(self._parameters.flatten_result(value) if self._parameters else flatten(value)).encode()
+        except Exception as error:  # noqa: BLE001 - recorded
+            reason = f"cannot encode the {type(value).__name__} that it returned: {error}"
+            return reason.encode(errors="replace").decode()
+
+    def _decode_result(self, result: bytes) -> object:
+        return self._parameters.restore_result(_decode_plain(result)) if self._parameters else _decode_plain(result)
 
     def _validate(self) -> None:
         if inspect.isgeneratorfunction(self._function) or inspect.isasyncgenfunction(self._function):
@@ -270,19 +320,25 @@ class Task(Generic[P, R]):
         return body, self._options | {"headers": call.headers | {NAME_HEADER: self.name}}
 
 
-def _transaction_of(calls: Iterable[str], begin: Callable[[], T]) -> T | None:
+def _decode_plain(result: bytes) -> object:
+    return codec.decode(result.decode())
+
+
+def _transaction_of(calls: Iterable[str], begin: Callable[[], T]) -> tuple[T, list[tuple[str, str]]]:
+    """Also returns the queue and the task of each call."""
     if isinstance(calls, str):
         raise TypeError("send_many() takes a list of calls, not one")
-    decoded = []
+    decoded, names = [], []
     for call in calls:
         match codec.decode(call) if isinstance(call, str) and call.startswith("[") else None:
             case [str(queue), str(body), dict(options)]:
                 decoded.append((queue, False, new_message("send_many", body, cast(SendOptions, options))))
+                names.append((queue, options.get("headers", {}).get(NAME_HEADER, "")))
             case _:
                 raise TypeError(f"send_many() takes the results of task.prepare(...), not {call!r:.50}")
     transaction = begin()
     transaction._outputs = decoded
-    return transaction if decoded else None
+    return transaction, names
 
 
 @contextmanager

@@ -68,6 +68,19 @@ class Parameters:
             return args, kwargs
         return self._map(functools.partial(_restore_argument, is_foreign=is_foreign), args, kwargs)
 
+    def flatten_result(self, value: object) -> object:
+        """Without an annotation that restores it, a return value arrives as plain data."""
+        plain = flatten(value)
+        if codec.is_encodable(plain):
+            self.restore_result(plain)
+        return plain
+
+    def restore_result(self, value: object) -> object:
+        try:
+            return _restore(self._result_annotation, value, False) if _is_restored(self._result_annotation) else value
+        except Exception as error:
+            raise ConversionError(f"the result is not a valid {self._result_annotation}") from error
+
     def first_annotation(self) -> object:
         return next(iter(self._annotations.values()), None)
 
@@ -77,9 +90,16 @@ class Parameters:
 
     @functools.cached_property
     def _annotations(self) -> dict[str, object]:
+        return {name: _resolve(it.annotation, self._scope) for name, it in self._signature.parameters.items()}
+
+    @functools.cached_property
+    def _result_annotation(self) -> object:
+        return _resolve(self._signature.return_annotation, self._scope)
+
+    @property
+    def _scope(self) -> dict[str, Any]:
         function = inspect.unwrap(self._function)
-        scope = getattr(getattr(function, "func", function), "__globals__", {})
-        return {name: _resolve(it.annotation, scope) for name, it in self._signature.parameters.items()}
+        return getattr(getattr(function, "func", function), "__globals__", {})
 
     @functools.cached_property
     def _restored(self) -> set[str]:

@@ -4,12 +4,13 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 from .._errors import FailedPreconditionError
 from .._native import NewMessage
 
 NAME_HEADER = "task"
+_PROGRESS_BYTES_MAX = 128
 
 
 @dataclass(slots=True)
@@ -31,6 +32,30 @@ class TaskCall:
     """The subject of that message."""
     # `None` unless the task is running.
     _follow_ups: "list[Output] | None" = field(default=None, init=False, repr=False)
+    _worker: "Worker | None" = field(default=None, init=False, repr=False, compare=False)
+
+    def progress(self, text: object) -> None:
+        """Shows the first 128 bytes of `text` in the call's record, within a second. It may be called often."""
+        if self._worker and self._follow_ups is not None:
+            self._worker.report_progress(str(text)[:_PROGRESS_BYTES_MAX].encode(errors="replace").decode())
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether the call was cancelled. It should then raise any exception: if it returns, it has completed."""
+        return bool(self._worker and self._worker.is_cancelled())
+
+
+class Worker(NamedTuple):
+    """What runs a call."""
+
+    report_progress: Callable[[str], object]
+    is_cancelled: Callable[[], bool]
+
+
+class Success(NamedTuple):
+    follow_ups: "list[Output]"
+    result: bytes | str | None
+    """The encoded return value, or why it cannot be stored."""
 
 
 Output: TypeAlias = tuple[str, bool, NewMessage]

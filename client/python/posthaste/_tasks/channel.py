@@ -8,19 +8,20 @@ import resource
 import signal
 import socket
 import sys
-from collections.abc import Sequence
+import threading
+from collections.abc import Callable
 
 from .._failures import Reject, Retry, decisive, reason_of
-from .._native import Request, finished_frame
+from .._native import Request, finished_frame, progress_frame
 from .app import REFUSED_FOLLOW_UP
-from .call import Output
+from .call import Success, Worker
 from .execution import UnknownTaskError
 
 log = logging.getLogger("posthaste")
 
-RUNNING, LAST_STARTED = 0, 1
+RUNNING, LAST_STARTED, _CANCELLED = 0, 1, 2
 _LENGTH_BYTES = 8
-_NUMBERS_BYTES = 16
+_NUMBERS_BYTES = 24
 _READ_BYTES = 1 << 16
 _MAXRSS_UNIT_BYTES = 1 if sys.platform == "darwin" else 1_024
 
@@ -34,6 +35,8 @@ class Channel:
         self.socket.setblocking(True)
         self.notes = memoryview(mmap.mmap(notes_descriptor, _NUMBERS_BYTES)).cast("Q")
         self._notes_descriptor, self._process, self._unread = notes_descriptor, os.getpid(), bytearray()
+        # Any thread of a task may report its progress.
+        self._writing = threading.RLock()
 
     def note_stacks(self) -> None:
         """At a crash, and when the supervisor asks. It works while a task holds the GIL."""
@@ -66,31 +69,41 @@ class Channel:
     def say_alive(self) -> None:
         self._write(bytes(_LENGTH_BYTES))
 
+    def worker_for(self, request: Request, is_cancelled: Callable[[], bool] | None = None) -> Worker:
+        number = request.number
+
+        def report_progress(text: str) -> None:
+            if os.getpid() == self._process:
+                self._write(progress_frame(number, text))
+
+        return Worker(report_progress, is_cancelled or (lambda: self.notes[_CANCELLED] == number))
+
     def finish(
         self,
         request: Request,
-        result: Sequence[Output] | BaseException | None,
+        result: Success | BaseException | None,
         *,
         has_blocked: bool = False,
         spoils_process: bool = False,
     ) -> None:
-        """`result` has the follow-ups or the error of the call, and is `None` if that was cancelled."""
+        """`result` is `None` if the call was cancelled."""
         # The copy of a task that has forked must not answer too.
         if os.getpid() != self._process:
             if isinstance(result, BaseException):
                 raise result
             os._exit(0)
-        follow_ups: Sequence[Output] = ()
+        success = Success([], None)
         if isinstance(result, BaseException):
             outcome = _outcome_of(request, result)
         else:
-            outcome, follow_ups = ("interrupted" if result is None else "succeeded", "", 0), result or ()
+            outcome, success = ("interrupted" if result is None else "succeeded", "", 0), result or success
         memory_bytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * _MAXRSS_UNIT_BYTES
-        self._write(finished_frame(request.number, outcome, follow_ups, (has_blocked, spoils_process, memory_bytes)))
+        self._write(finished_frame(request.number, outcome, *success, (has_blocked, spoils_process, memory_bytes)))
 
     def _write(self, frame: bytes) -> None:
         try:
-            self.socket.sendall(frame)
+            with self._writing:
+                self.socket.sendall(frame)
         except ConnectionError:
             _end_with_supervisor()
 

@@ -68,12 +68,12 @@ def _run(app: App, request: Request, channel: Channel, runner: asyncio.Runner) -
 
     channel.notes[RUNNING] = channel.notes[LAST_STARTED] = request.number
     try:
-        follow_ups = execute(*decode_call(app, request.task, request), run, is_limited=True)
+        success = execute(*decode_call(app, request.task, request, channel.worker_for(request)), run, is_limited=True)
     except BaseException as error:  # noqa: BLE001 - reported
         # An exit interrupts the event loop, whose tasks must not go on during the next call.
         channel.finish(request, error, spoils_process=not isinstance(decisive(error), Exception))
     else:
-        channel.finish(request, follow_ups)
+        channel.finish(request, success)
     channel.notes[RUNNING] = 0
 
 

@@ -17,7 +17,7 @@ from .._job_scope import JobScope
 from . import codec
 from .app import App, Task
 from .arguments import Arguments
-from .call import Output, TaskCall, running_call, within
+from .call import Output, Success, TaskCall, Worker, running_call, within
 
 Runner: TypeAlias = Callable[[Coroutine[Any, Any, None]], object]
 
@@ -52,7 +52,7 @@ class Delivery(Protocol):
     def body(self) -> bytes: ...
 
 
-def decode_call(app: App, name: str, message: Delivery) -> tuple[Task[..., Any], TaskCall]:
+def decode_call(app: App, name: str, message: Delivery, worker: Worker | None = None) -> tuple[Task[..., Any], TaskCall]:
     if not (task := app._tasks.get(name)):
         raise UnknownTaskError.named(name)
     is_event = bool(task._topic) and f".{message.queue}".endswith(f".{name}.events")
@@ -74,14 +74,16 @@ def decode_call(app: App, name: str, message: Delivery) -> tuple[Task[..., Any],
             raise Reject(f"the task `{name}` does not match this message: {error}: {error.__cause__}") from None
         raise UnknownTaskError(f"the task `{name}` does not match these arguments: {error}") from error.__cause__
     details = message.headers, message.id, message.attempt, message.topic, message.subject
-    return task, TaskCall(name, message.queue, args, kwargs, *details)
+    call = TaskCall(name, message.queue, args, kwargs, *details)
+    call._worker = worker
+    return task, call
 
 
-def execute(task: Task[..., Any], call: TaskCall, run: Runner, *, is_limited: bool) -> list[Output]:
-    """Returns the follow-ups, or raises the task's error. The supervisor keeps the hard time limit."""
+def execute(task: Task[..., Any], call: TaskCall, run: Runner, *, is_limited: bool) -> Success:
+    """Raises the task's error. The supervisor keeps the hard time limit."""
     soft_limit = task._soft_time_limit if is_limited else None
 
-    def in_own_context() -> list[Output]:
+    def in_own_context() -> Success:
         with _attempt(task, call) as (scope, follow_ups):
             with _interrupted_after(task, soft_limit) if soft_limit else contextlib.nullcontext():
                 result = task(*call.args, **call.kwargs)
@@ -89,12 +91,12 @@ def execute(task: Task[..., Any], call: TaskCall, run: Runner, *, is_limited: bo
                 run(_within_soft_limit(task, scope.finish_async(result), soft_limit))
             else:
                 scope.finish(result)
-        return follow_ups
+        return Success(follow_ups, task._encode_result(scope.value))
 
     return contextvars.copy_context().run(in_own_context)
 
 
-async def execute_async(task: Task[..., Any], call: TaskCall) -> list[Output]:
+async def execute_async(task: Task[..., Any], call: TaskCall) -> Success:
     """Like `execute`, in an asyncio task of its own."""
     with _attempt(task, call) as (scope, follow_ups):
         try:
@@ -108,7 +110,7 @@ async def execute_async(task: Task[..., Any], call: TaskCall) -> list[Output]:
             raise _exceeded(TimeoutError, task, "time limit", task._time_limit, error) from None
         if limit.expired():
             raise _exceeded(TimeoutError, task, "time limit", task._time_limit, None)
-    return follow_ups
+    return Success(follow_ups, task._encode_result(scope.value))
 
 
 @contextlib.contextmanager

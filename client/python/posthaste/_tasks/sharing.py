@@ -8,7 +8,7 @@ import logging
 from .._native import Request
 from .app import App
 from .attribution import Account, Attribution
-from .call import Output
+from .call import Success
 from .channel import LAST_STARTED, Channel
 from .execution import EXCEEDED_SECONDS, decode_call, execute_async
 
@@ -86,10 +86,11 @@ class SharedLoop:
         )
         self._channel.finish(request, result, has_blocked=account.has_blocked, spoils_process=spoils_process)
 
-    async def _execute(self, request: Request, call: "_Call") -> list[Output] | BaseException:
+    async def _execute(self, request: Request, call: "_Call") -> Success | BaseException:
         self._channel.notes[LAST_STARTED], call.is_running = request.number, True
+        worker = self._channel.worker_for(request, lambda: call.is_cancelled)
         try:
-            return await execute_async(*decode_call(self._app, request.task, request))
+            return await execute_async(*decode_call(self._app, request.task, request, worker))
         except BaseException as error:  # noqa: BLE001 - reported
             return error
         finally:

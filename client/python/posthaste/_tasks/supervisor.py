@@ -5,6 +5,7 @@ import inspect
 import logging
 import os
 import signal
+import socket
 import sys
 import time
 from typing import Any
@@ -66,6 +67,7 @@ class Supervisor:
             "command": [sys.executable, "-u", "-m", f"{__package__}.child", flags.app, str(os.getpid())],
             "name": app._name or default_name(flags.app),
             "is_named": bool(app._name),
+            "worker": f"{socket.gethostname():.54}:{os.getpid()}",
             "tasks": [self._describe_task(it) for it in app._tasks.values()],
             "queues": list(app._sources(app._queues)),
             "sources": [
@@ -91,6 +93,7 @@ class Supervisor:
             "backoff": tuple(task._backoff) or None,
             "time_limit": task._time_limit,
             "is_async": self._flags.concurrency > 1 and inspect.iscoroutinefunction(task._function),
+            "track": task._options["track"],
             "schedule": schedule if task._cron else None,
             "subscription": subscription if task._topic else None,
         }

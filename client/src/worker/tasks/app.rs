@@ -17,6 +17,8 @@ pub struct App {
     pub queues: BTreeSet<String>,
     /// The queues that this worker serves.
     pub sources: Vec<Source>,
+    /// This worker's name in the records of jobs.
+    pub worker: String,
 }
 
 /// A function that calls name in their header `task`.

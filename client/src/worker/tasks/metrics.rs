@@ -13,10 +13,11 @@ pub(super) enum Counted {
     Mismatched,
     Interrupted,
     Deferred,
+    Cancelled,
 }
 
-const OUTCOMES: [&str; 6] =
-    ["succeeded", "retried", "dead", "mismatched", "interrupted", "deferred"];
+const OUTCOMES: [&str; 7] =
+    ["succeeded", "retried", "dead", "mismatched", "interrupted", "deferred", "cancelled"];
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct TaskMetrics {

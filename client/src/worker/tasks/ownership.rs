@@ -28,6 +28,8 @@ pub(super) struct Found {
     /// `None` if release 0.1.3 has set it, or if it is hidden.
     app: Option<String>,
     is_hidden: bool,
+    /// Whether the cluster is too old to track its ticks.
+    is_untrackable: bool,
     pub(super) trigger: Trigger,
     pub(super) is_paused: bool,
     /// That of a subscription.
@@ -35,13 +37,14 @@ pub(super) struct Found {
 }
 
 impl Found {
-    pub(super) fn of_schedule(it: ScheduleInfo) -> Option<Self> {
+    pub(super) fn of_schedule(it: ScheduleInfo, is_untrackable: bool) -> Option<Self> {
         let header = |name| Some(it.settings.headers.iter().find(|it| it.0 == name)?.1.clone());
         let (task, is_hidden) =
             (it.name.strip_prefix(SCHEDULE_PREFIX)?.to_owned(), marks::is_hidden(&it));
         (is_hidden || header(TASK_HEADER).as_ref() == Some(&task)).then_some(())?;
         let (app, trigger) = (header(APP_HEADER), Trigger::Schedule(it.settings));
-        Some(Self { queue: it.queue, task, app, is_hidden, trigger, is_paused: it.paused, id: 0 })
+        let (queue, is_paused) = (it.queue, it.paused);
+        Some(Self { queue, task, app, is_hidden, is_untrackable, trigger, is_paused, id: 0 })
     }
 
     pub(super) fn of_subscription(it: Subscription) -> Option<Self> {
@@ -54,6 +57,7 @@ impl Found {
             task,
             app: Some(app),
             is_hidden: false,
+            is_untrackable: false,
             trigger,
             is_paused: false,
             id: it.id,
@@ -72,10 +76,12 @@ impl Found {
 
     fn is_as(&self, wanted: &Self) -> bool {
         let mut trigger = self.trigger.clone();
-        if let (true, Trigger::Schedule(own), Trigger::Schedule(other)) =
-            (self.is_hidden, &mut trigger, &wanted.trigger)
+        if let (Trigger::Schedule(own), Trigger::Schedule(other)) = (&mut trigger, &wanted.trigger)
         {
-            (own.body, own.headers) = (other.body.clone(), other.headers.clone());
+            own.track |= self.is_untrackable && other.track;
+            if self.is_hidden {
+                (own.body, own.headers) = (other.body.clone(), other.headers.clone());
+            }
         }
         self.queue == wanted.queue && trigger == wanted.trigger
     }
@@ -357,7 +363,8 @@ fn marked(app: &App, task: &Task) -> Option<Found> {
         }
     }
     let (task, app) = (task.name.clone(), Some(app.name.clone()));
-    Some(Found { queue, task, app, is_hidden: false, trigger, is_paused: false, id: 0 })
+    let (is_hidden, is_untrackable, is_paused) = Default::default();
+    Some(Found { queue, task, app, is_hidden, is_untrackable, trigger, is_paused, id: 0 })
 }
 
 fn quoted(word: &str) -> String {

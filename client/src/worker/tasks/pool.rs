@@ -54,7 +54,7 @@ pub(super) enum Effect {
         took: Duration,
     },
     Settle(u64, Verdict),
-    /// The call's lease is lost, and it no longer runs.
+    /// The call is cancelled or its lease is lost, and it no longer runs.
     Abandon(u64),
     Commit(u64),
     /// The call waits for another version of the app, for this reason.
@@ -73,7 +73,15 @@ struct Call {
     ticket: Option<Ticket>,
     /// When its lease was lost.
     lost_at: Option<Duration>,
+    is_cancelled: bool,
     waits_for_room: bool,
+}
+
+impl Call {
+    /// Whether its failure says anything about its task.
+    fn is_wanted(&self) -> bool {
+        self.lost_at.is_none() && !self.is_cancelled
+    }
 }
 
 #[derive(Debug)]
@@ -173,8 +181,18 @@ impl<'a> Pool<'a> {
         self.head_start.take_if(|it| it.0 == source);
         self.sources[source].has_lost_race = false;
         if let Some(&task) = task.and_then(|it| self.task_numbers.get(it)) {
-            let (ticket, lost_at, waits_for_room) = Default::default();
-            let call = Call { source, task, message, since: now, ticket, lost_at, waits_for_room };
+            let (since, (ticket, lost_at, is_cancelled, waits_for_room)) =
+                (now, Default::default());
+            let call = Call {
+                source,
+                task,
+                message,
+                since,
+                ticket,
+                lost_at,
+                is_cancelled,
+                waits_for_room,
+            };
             self.calls.insert(number, call);
             return self.waiting.push_back(number);
         }
@@ -231,7 +249,7 @@ impl<'a> Pool<'a> {
             self.on_blocking(task);
         } else if end.outcome == Outcome::Succeeded {
             self.tasks[task].runs_alone = false;
-        } else if end.outcome == Outcome::Interrupted && self.calls[&end.call].lost_at.is_none() {
+        } else if end.outcome == Outcome::Interrupted && self.calls[&end.call].is_wanted() {
             self.tasks[task].runs_alone = true;
         }
         self.end(now, end.call, end.outcome, has_outputs, Duration::ZERO);
@@ -307,6 +325,21 @@ impl<'a> Pool<'a> {
         match self.app.tasks[call.task].is_async && self.processes[slot].calls.len() > 1 {
             true => self.effects.push(Effect::Command(Command::Cancel(slot, number))),
             false => self.kill(slot, KillCause::Blameless),
+        }
+    }
+
+    /// A call that goes on regardless is ended with its lease.
+    pub(super) fn on_cancelled(&mut self, number: u64) {
+        if let Some(at) = self.waiting.iter().position(|it| *it == number) {
+            self.waiting.remove(at);
+            let call = self.calls.remove(&number).expect("it waits");
+            self.tasks[call.task].metrics.count(Counted::Cancelled);
+            self.effects.push(Effect::Settle(number, Verdict::Return));
+        } else if let Some(slot) = self.processes.iter().position(|it| it.calls.contains(&number))
+            && let Some(call) = self.calls.get_mut(&number).filter(|it| it.is_wanted())
+        {
+            call.is_cancelled = true;
+            self.effects.push(Effect::Command(Command::Cancel(slot, number)));
         }
     }
 
@@ -597,11 +630,11 @@ impl Pool<'_> {
         has_outputs: bool,
         penalty: Duration,
     ) {
-        let Call { task, message, lost_at, .. } = self.calls[&number];
+        let Call { task, message, .. } = self.calls[&number];
         let task = &self.app.tasks[task];
         let ending = match outcome {
             Outcome::Succeeded => Ending::Succeeded,
-            Outcome::Failed(_) if lost_at.is_none() => {
+            Outcome::Failed(_) if self.calls[&number].is_wanted() => {
                 Ending::Failed { id: message.0, backoff_max: task.backoff.map(|it| it.1), penalty }
             }
             _ => Ending::Excused,
@@ -656,11 +689,12 @@ impl Pool<'_> {
     }
 
     fn settle(&mut self, number: u64, verdict: Verdict, counted: Counted) {
-        let Call { source, task, message, lost_at, .. } =
-            self.calls.remove(&number).expect("it ran");
+        let call = self.calls.remove(&number).expect("it ran");
+        let Call { source, task, message, is_cancelled, .. } = call;
         self.sources[source].busy -= 1;
-        if lost_at.is_some() && counted != Counted::Succeeded {
-            self.tasks[task].metrics.count(Counted::Interrupted);
+        if !call.is_wanted() && counted != Counted::Succeeded {
+            let counted = if is_cancelled { Counted::Cancelled } else { Counted::Interrupted };
+            self.tasks[task].metrics.count(counted);
             return self.effects.push(Effect::Abandon(number));
         }
         let is_dead = matches!(verdict, Verdict::Reject { .. });

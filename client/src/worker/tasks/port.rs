@@ -22,7 +22,7 @@ pub enum Command {
     Start(usize),
     /// Answered by [`Event::Finished`], unless the process exits.
     Run(usize, Box<Call>),
-    /// Ends an async call early.
+    /// Ends an async call early. A blocking one can only ask whether this has happened.
     Cancel(usize, u64),
     /// Asks an idle process to exit.
     Stop(usize),
@@ -70,6 +70,10 @@ pub enum Event {
     Ready(usize),
     /// Its event loop runs. It says so several times a second while it has async calls.
     Alive(usize),
+    /// A call reports how far it has come.
+    Progress(u64, String),
+    /// A call that is about to succeed has a result, or says why it has none.
+    Returned(u64, Result<Vec<u8>, String>),
     /// A call has ended, with its follow-ups.
     Finished(usize, Finished, Vec<Output>),
     /// The process and its group are gone.

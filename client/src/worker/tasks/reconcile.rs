@@ -201,7 +201,10 @@ impl<'a> Reconciler<'a> {
             }
         }
         let subscriptions = BTreeMap::from_iter(subscriptions.into_iter().map(|it| (it.id, it)));
-        survey.triggers.extend(schedules.into_iter().filter_map(Found::of_schedule));
+        for schedule in schedules {
+            let is_untrackable = !client.queue(&schedule.queue).supports_jobs().await?;
+            survey.triggers.extend(Found::of_schedule(schedule, is_untrackable));
+        }
         survey.triggers.extend(subscriptions.into_values().filter_map(Found::of_subscription));
         let with_triggers =
             survey.triggers.iter().filter(|it| owner.is_own(it)).map(|it| &it.queue);
@@ -301,7 +304,9 @@ impl<'a> Reconciler<'a> {
             let done = match (trigger, &in_place) {
                 (Trigger::Schedule(settings), _) => {
                     let schedule = client.queue(queue).schedule(format!("{SCHEDULE_PREFIX}{task}"));
-                    match schedule.set(settings.clone()).await {
+                    let mut settings = settings.clone();
+                    settings.track &= client.queue(queue).supports_jobs().await?;
+                    match schedule.set(settings).await {
                         Ok(()) if was_paused => schedule.pause().await,
                         done => done,
                     }

@@ -13,6 +13,7 @@ use crate::worker::commit::commit_outputs;
 use crate::worker::deferral::DeferralSupport;
 use crate::worker::error::WorkError;
 use crate::worker::event::WorkEvent;
+use crate::worker::extender::begin_progress_report;
 use crate::worker::job::Job;
 use crate::worker::options::WorkOptions;
 use crate::worker::settler::Verdict;
@@ -35,6 +36,8 @@ const TICK: Duration = Duration::from_millis(50);
 /// How many messages of a queue a worker may hold beyond those that run, for prefetching and for commits.
 const HELD_AHEAD_MAX: usize = 1_024;
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+type CallResult = Result<Vec<u8>, String>;
 
 /// Serves an app until [`Event::Stop`]. Waits for a cluster that is down.
 ///
@@ -98,6 +101,8 @@ struct Driver<'a> {
     last_number: u64,
     /// The follow-ups of the call that has just finished.
     outputs: Vec<Output>,
+    /// The results of calls in `jobs`.
+    results: BTreeMap<u64, CallResult>,
     commits: (mpsc::UnboundedSender<CommitEvent>, mpsc::UnboundedReceiver<CommitEvent>),
     /// When a commit last warned that it waits.
     warned_at: Arc<Mutex<Option<Instant>>>,
@@ -126,6 +131,7 @@ impl<'a> Driver<'a> {
             let mut work = WorkOptions::default()
                 .concurrency(held_max.min(MESSAGES_PER_RECEIVE_MAX))
                 .lease(options.lease)
+                .name(&app.worker)
                 .capacity(capacity.subscribe())
                 .on_event(move |event| {
                     if !matches!(event, WorkEvent::Acknowledged { .. }) {
@@ -153,6 +159,7 @@ impl<'a> Driver<'a> {
             jobs: BTreeMap::new(),
             last_number: 0,
             outputs: Vec::new(),
+            results: BTreeMap::new(),
             commits: mpsc::unbounded_channel(),
             warned_at: Arc::default(),
             is_loaded: watch::Sender::new(false),
@@ -217,6 +224,12 @@ impl<'a> Driver<'a> {
                 }
             }
             Event::Alive(process) => self.pool.on_alive(now, process),
+            Event::Progress(call, text) => {
+                self.jobs.get(&call).into_iter().for_each(|it| it.1.progress(&text));
+            }
+            Event::Returned(call, result) => {
+                self.results.extend(self.jobs.contains_key(&call).then_some((call, result)));
+            }
             Event::Finished(process, end, outputs) => {
                 self.pool.on_finished(now, process, end, !outputs.is_empty());
                 self.outputs = outputs;
@@ -256,8 +269,12 @@ impl<'a> Driver<'a> {
     fn on_tick(&mut self) {
         let now = self.epoch.elapsed();
         self.perform_effects();
-        for (call, _) in self.jobs.iter().filter(|(_, (_, job))| job.is_lost()) {
-            self.pool.on_lease_lost(now, *call);
+        for (call, (_, job)) in &self.jobs {
+            if job.is_lost() {
+                self.pool.on_lease_lost(now, *call);
+            } else if job.is_cancelled() {
+                self.pool.on_cancelled(*call);
+            }
         }
         self.pool.on_tick(now);
         self.pool.can_defer = self.deferrals.is_there();
@@ -299,6 +316,11 @@ impl<'a> Driver<'a> {
                 Effect::Report { process, call, task, reason, took } => {
                     self.command(Command::Report(process, self.call(call, task), reason, took));
                 }
+                Effect::Settle(call, Verdict::Ack) => {
+                    let verdict =
+                        self.results.remove(&call).map_or(Verdict::Ack, Verdict::Complete);
+                    self.take(call).1.guard.settle(verdict);
+                }
                 Effect::Settle(call, verdict) => self.take(call).1.guard.settle(verdict),
                 Effect::Abandon(call) => self.take(call).1.guard.abandon(),
                 Effect::Commit(call) => self.commit(call),
@@ -323,6 +345,7 @@ impl<'a> Driver<'a> {
     }
 
     fn take(&mut self, call: u64) -> (usize, Job) {
+        self.results.remove(&call);
         self.jobs.remove(&call).expect("the pool ends a call once")
     }
 
@@ -333,8 +356,9 @@ impl<'a> Driver<'a> {
     }
 
     fn commit(&mut self, call: u64) {
-        let (source, job) = self.take(call);
+        let (result, (source, job)) = (self.results.remove(&call), self.take(call));
         let commit = Commit {
+            result,
             client: self.client.clone(),
             queue: self.app.sources[source].queue.clone(),
             call,
@@ -353,6 +377,7 @@ struct Commit {
     queue: String,
     call: u64,
     outputs: Vec<Output>,
+    result: Option<CallResult>,
     events: mpsc::UnboundedSender<CommitEvent>,
     log: mpsc::UnboundedSender<Command>,
     warned_at: Arc<Mutex<Option<Instant>>>,
@@ -360,7 +385,12 @@ struct Commit {
 
 impl Commit {
     /// If the cluster refuses the follow-ups, the call becomes a dead letter, and does not run again.
-    async fn run(self, job: Job, mut is_grace_over: watch::Receiver<bool>) {
+    async fn run(mut self, job: Job, mut is_grace_over: watch::Receiver<bool>) {
+        let queue = self.client.queue(&self.queue);
+        drop(begin_progress_report(job.guard.lease(), &queue).await);
+        if self.outputs.iter().any(|it| it.2.track) && queue.supports_jobs().await == Ok(false) {
+            self.outputs.iter_mut().for_each(|it| it.2.track = false);
+        }
         let (id, began, mut shortage) = (job.delivery.message.id, Instant::now(), None);
         let on_wait = |error: &QueueError| {
             let is_full = matches!(error.kind(), ErrorKind::QuotaExceeded | ErrorKind::DiskFull);
@@ -405,11 +435,11 @@ impl Commit {
     }
 
     fn transaction(&self, job: &Job) -> crate::transaction::Transaction {
-        let ack = self.client.transaction().settle(
-            &self.queue,
-            job.delivery.handle,
-            Settlement::Acknowledge,
-        );
+        let (all, handle) = (self.client.transaction(), job.delivery.handle);
+        let ack = match self.result.clone() {
+            Some(result) => all.complete_with(&self.queue, handle, result),
+            None => all.settle(&self.queue, handle, Settlement::Acknowledge),
+        };
         self.outputs.iter().cloned().fold(ack, |all, (to, message, options)| match to {
             Target::Topic(topic) => all.publish_with(&topic, message, options),
             queue => all.send_with(queue.name(), message, options),

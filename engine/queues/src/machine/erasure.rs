@@ -48,7 +48,7 @@ impl Queues {
         {
             messages.iter().for_each(|(sent, options)| add(sent.span(), options.is_some()));
         } else if let Some(transaction) = TransactionView::decode(command) {
-            transaction.put.iter().for_each(|put| add(put.sending.sent.span(), true));
+            transaction.messages().for_each(|put| add(put.sending.sent.span(), true));
         }
     }
 }

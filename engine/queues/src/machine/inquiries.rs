@@ -4,15 +4,17 @@ use crate::machine::Queues;
 use crate::protocol::command::Reply;
 use crate::protocol::inquiry::Inquiry;
 use crate::protocol::invalid::Invalid;
+use crate::protocol::job::JobPage;
 use crate::protocol::outcome::{Outcome, Refusal};
 use crate::protocol::reorder::window_millis;
-use crate::protocol::response::Page;
+use crate::protocol::response::{Page, RelocatedBodies};
 use crate::protocol::topic::{Target, TopicInquiry};
 use alloc::vec::Vec;
 use engine::agreement::{
     LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS, LEVEL_SAFE_DEFAULTS,
 };
 use engine::limits;
+use engine::state_machine::WatchOutcome;
 
 impl Queues {
     pub(super) fn answer_inquiry(&self, inquiry: &Inquiry) -> Result<Reply, Refusal> {
@@ -85,8 +87,26 @@ impl Queues {
                 return Ok(Reply::Invalid(Invalid::Undecodable));
             }
             Inquiry::Overdue => Outcome::Overdue(state.overdue_limits()),
+            Inquiry::Job { queue, job } => return Ok(reply_with_jobs(state.read_job(queue, job))),
+            Inquiry::Jobs { queue, state: wanted, before, max } => {
+                return Ok(reply_with_jobs(state.list_jobs(queue, *wanted, *before, *max)));
+            }
+            Inquiry::Cancellations { queue, after } => {
+                Outcome::Cancellations(state.cancellations(queue, *after).collect())
+            }
+            Inquiry::CompletedJobs { queue } => Outcome::CompletedJobs(state.completed_jobs(queue)),
+            Inquiry::EvictedJobs => {
+                Outcome::EvictedJobs(state.dropped.evicted_jobs, state.evicted_jobs())
+            }
         };
         Ok(outcome.wrap_in_reply_with_details(&details))
+    }
+
+    pub(super) fn watch_inquiry(&self, query: &[u8]) -> WatchOutcome {
+        match Inquiry::decode(query).filter(|_| self.state.legacy.has_level(LEVEL_SAFE_DEFAULTS)) {
+            Some(Inquiry::Job { queue, job }) => self.state.watch_job(&queue, &job),
+            Some(_) | None => WatchOutcome::Invalid,
+        }
     }
 
     fn answer_topic_inquiry(&self, inquiry: &TopicInquiry) -> Result<Reply, Refusal> {
@@ -109,4 +129,8 @@ impl Queues {
         };
         Ok(outcome.wrap_in_reply())
     }
+}
+
+fn reply_with_jobs((page, relocated): (JobPage, RelocatedBodies)) -> Reply {
+    Outcome::Jobs(page.into()).wrap_in_reply().with_relocated_bodies(&relocated)
 }

@@ -121,7 +121,7 @@ impl SalvagedQueues {
         let name = request.queue;
         match &request.verb {
             RequestKind::Send { .. } => return self.send(context, command, request),
-            RequestKind::Receive { mode, .. } => {
+            RequestKind::Receive { mode, .. } | RequestKind::ReceiveAs { mode, .. } => {
                 self.losses.skipped_takes += u64::from(*mode == ReceiveMode::Take)
             }
             RequestKind::Settle { leases: LeaseSettlements::Alike(all, how), .. } => {
@@ -130,7 +130,7 @@ impl SalvagedQueues {
             RequestKind::Settle { leases: LeaseSettlements::Each(all), .. } => {
                 all.iter().for_each(|(lease, how)| self.settle(name, *lease, *how));
             }
-            RequestKind::Fail { .. } => {}
+            RequestKind::Fail { .. } | RequestKind::Note(..) => {}
             RequestKind::Purge | RequestKind::Delete if self.may_hold_moved_messages(name) => {
                 let state = &mut self.machine.state;
                 let queue = state.queues.find(name).expect("it has messages");

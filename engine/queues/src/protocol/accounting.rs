@@ -17,7 +17,7 @@ pub enum RemovalCause {
     DeadLettered,
     /// A redrive moved it.
     Redriven,
-    /// A command deleted it by its id.
+    /// A command deleted it by its id, or cancelled it.
     Deleted,
     /// A command purged the queue.
     Purged,

@@ -131,8 +131,8 @@ pub(crate) fn reply(response: Response) -> Reply {
         Response::Found(all) => Reply::Deleted(all),
         Response::Removed(count) => Reply::Purged(count),
         Response::Done => Reply::Configured,
-        Response::Redrive(_) | Response::Dropped(_) => {
-            unreachable!("the compact encoding has no redrive")
+        Response::Redrive(_) | Response::Dropped(_) | Response::Cancelled(..) => {
+            unreachable!("the compact encoding has no such operation")
         }
     }
 }

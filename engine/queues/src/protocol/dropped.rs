@@ -41,10 +41,14 @@ pub enum DropCause {
     IdleQueue,
     /// It is a copy from a topic that the queue could not take. Since level 11.
     Missed,
+    /// It is a job that was cancelled.
+    Cancelled,
+    /// It is a completed job, or its result. These are kept apart, and never listed as dropped.
+    Completed,
 }
 
 impl DropCause {
-    /// All causes.
+    /// All causes for which a message can be restored.
     pub const ALL: &[Self] = &[
         Self::SizeLimit,
         Self::MaxAge,
@@ -53,6 +57,7 @@ impl DropCause {
         Self::Rejected,
         Self::IdleQueue,
         Self::Missed,
+        Self::Cancelled,
     ];
 
     /// The name in flags and JSON.
@@ -61,6 +66,7 @@ impl DropCause {
         match self {
             Self::IdleQueue => "idle_queue",
             Self::Missed => "missed",
+            Self::Cancelled => "cancelled",
             _ => self.as_removal().name(),
         }
     }
@@ -82,6 +88,8 @@ impl DropCause {
             Self::MaxDeliveries => RemovalCause::MaxDeliveries,
             Self::Rejected => RemovalCause::Rejected,
             Self::IdleQueue => RemovalCause::Purged,
+            Self::Cancelled => RemovalCause::Deleted,
+            Self::Completed => RemovalCause::Acknowledged,
             Self::Missed => unreachable!("a missed copy never was in its queue"),
         }
     }
@@ -103,6 +111,12 @@ pub struct DroppedFilter {
     pub after: Option<Position>,
     /// At or before this place.
     pub up_to: Option<Position>,
+}
+
+impl DroppedFilter {
+    pub(super) fn needs_level_11(&self) -> bool {
+        matches!(self.cause, Some(DropCause::Missed | DropCause::Cancelled | DropCause::Completed))
+    }
 }
 
 /// A dropped message, without its contents.

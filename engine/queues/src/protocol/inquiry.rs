@@ -2,6 +2,7 @@
 
 use super::definitions::Part;
 use super::dropped::DroppedFilter;
+use super::job::{JobRef, JobState};
 use super::topic::TopicInquiry;
 use crate::protocol::topic::Target;
 use alloc::boxed::Box;
@@ -81,6 +82,40 @@ pub enum Inquiry {
     /// Gives `Outcome::DefinedParts` for the first 256. Allowed for observers.
     #[doc(hidden)]
     DefinedParts(Vec<Part>),
-    /// Gives [`Outcome::Overdue`](crate::Outcome::Overdue). Allowed for observers. Since level 11.
+    /// Gives [`Outcome::Overdue`](crate::Outcome::Overdue). Allowed for observers. Since level 11, like all below.
     Overdue,
+    /// Gives [`Outcome::Jobs`](crate::Outcome::Jobs) with that job, or with none. As a watch, it waits until the job is
+    /// finished or gone. Allowed for users who may browse the queue, which need not exist.
+    Job {
+        /// The queue's name.
+        queue: String,
+        /// Which job.
+        job: JobRef,
+    },
+    /// Like `Job`, for a page of them.
+    Jobs {
+        /// The queue's name.
+        queue: String,
+        /// Only jobs in this state.
+        state: Option<JobState>,
+        /// Only jobs that were sent before this position.
+        before: Option<Position>,
+        /// At most this many, and at most 256.
+        max: u32,
+    },
+    /// Gives [`Outcome::Cancellations`](crate::Outcome::Cancellations) for up to 256 jobs that still run.
+    /// Allowed for users who may receive from the queue.
+    Cancellations {
+        /// The queue's name.
+        queue: String,
+        /// Only cancellations by commands after this position.
+        after: Position,
+    },
+    /// Gives [`Outcome::CompletedJobs`](crate::Outcome::CompletedJobs). Allowed for users who may describe the queue.
+    CompletedJobs {
+        /// The queue's name.
+        queue: String,
+    },
+    /// Gives [`Outcome::EvictedJobs`](crate::Outcome::EvictedJobs). Allowed for observers.
+    EvictedJobs,
 }

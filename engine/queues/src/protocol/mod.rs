@@ -14,6 +14,7 @@ pub(crate) mod failure;
 pub(crate) mod group_header;
 pub(crate) mod inquiry;
 pub(crate) mod invalid;
+pub(crate) mod job;
 pub(crate) mod message;
 pub(crate) mod noop;
 pub(crate) mod operation;

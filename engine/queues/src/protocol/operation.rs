@@ -5,6 +5,7 @@
 
 use super::consent::Consent;
 use super::dropped::DroppedFilter;
+use super::job::{JobNote, JobRef};
 use super::message::{LeaseRef, Message, ReceiveMode};
 use super::schedule::ScheduleAction;
 use super::settings::QueueSettings;
@@ -54,7 +55,8 @@ pub struct CallOptions {
     /// The last log entry that the caller knew of, so that a delayed request cannot affect newer data. A purge keeps
     /// the messages and deduplication keys that were added later. These are refused with
     /// [`Refusal::Changed`](crate::Refusal::Changed): a deletion, if the queue was created later; a creation,
-    /// update or redrive, if the queue may have been created or deleted later; a redrive, if another began later. Other
+    /// update or redrive, if the queue may have been created or deleted later; a redrive, if another began later; a
+    /// cancellation, if its job came to the queue later. A cancellation also passes over jobs that were sent later. Other
     /// actions ignore it.
     pub as_of: Option<LogIndex>,
     /// Whether the outcome may be followed by [`OutcomeDetail`](crate::OutcomeDetail)s, which older clients
@@ -190,6 +192,21 @@ pub enum Action {
     /// Like `RestoreDropped`, but destroys them. The queue need not exist.
     #[doc(hidden)]
     DiscardDropped(Box<DroppedFilter>),
+    /// Like `Receive`, and names the consumer in the attempts of jobs. Since level 11, like all below.
+    ReceiveAs {
+        /// As for `Receive`.
+        max: u32,
+        /// As for `Receive`.
+        mode: ReceiveMode,
+        /// 1 to 64 bytes.
+        worker: String,
+    },
+    /// Adds a note to the record of a job, with a lease that could acknowledge it. Gives
+    /// [`Outcome::Settled`](crate::Outcome::Settled).
+    Note(LeaseRef, JobNote),
+    /// Drops a waiting or delayed job, or marks a running one: it is not delivered again, its lease cannot be extended,
+    /// and any end but an acknowledgement drops it. Gives [`Outcome::Cancelled`](crate::Outcome::Cancelled).
+    Cancel(JobRef),
 }
 
 impl Action {
@@ -230,6 +247,8 @@ pub struct SendOptions {
     /// The message is delayed until this time, in milliseconds since 1970-01-01 UTC by the cluster's clock, and at most
     /// 366 days ahead. With a delay too, the later one counts. Since level 9.
     pub deliver_at_millis: Option<u64>,
+    /// Whether the message is a job, whose record can be read, awaited and cancelled. Not for a publish. Since level 11.
+    pub track: bool,
 }
 
 impl SendOptions {
@@ -268,6 +287,12 @@ impl SendOptions {
     #[must_use]
     pub fn ttl(self, ttl: Duration) -> Self {
         Self { ttl_millis: Some(ttl.as_millis().try_into().unwrap_or(u64::MAX)), ..self }
+    }
+
+    /// Sets [`track`](Self::track).
+    #[must_use]
+    pub fn tracked(self) -> Self {
+        Self { track: true, ..self }
     }
 
     pub(crate) fn expires_before_due(&self) -> bool {
@@ -314,4 +339,15 @@ pub enum Settlement {
         /// The delay, 1 ms to 12 h.
         delay_millis: u64,
     },
+}
+
+impl Settlement {
+    #[inline]
+    pub(crate) fn is_extension(self) -> bool {
+        matches!(self, Self::Extend { .. } | Self::Hide { millis: 1.. })
+    }
+
+    pub(crate) fn is_acknowledgement(self) -> bool {
+        matches!(self, Self::Acknowledge | Self::Remove)
+    }
 }

@@ -68,6 +68,8 @@ enum TaggedOption {
     /// The delivery date of the message with this ordinal in a send.
     DeliverAt(u32, u64),
     Consent(Consent),
+    /// The message with this ordinal in a send is a job.
+    Track(u32),
 }
 
 impl TaggedOption {
@@ -80,6 +82,7 @@ impl TaggedOption {
                 .into_iter()
                 .chain(ttl)
                 .chain(options.deliver_at_millis.map(|it| Self::DeliverAt(at, it)))
+                .chain(options.track.then_some(Self::Track(at)))
         })
     }
 }
@@ -134,6 +137,7 @@ impl EncodedCallParameters {
                 TaggedOption::DeliverAt(at, millis) => {
                     options_of(messages.get_mut(at as usize)?).deliver_at_millis = Some(millis);
                 }
+                TaggedOption::Track(at) => options_of(messages.get_mut(at as usize)?).track = true,
                 _ => return None,
             }
         }
@@ -165,7 +169,8 @@ impl EncodedCallParameters {
                 },
                 TaggedOption::Priority(..)
                 | TaggedOption::TimeToLive(..)
-                | TaggedOption::DeliverAt(..) => return None,
+                | TaggedOption::DeliverAt(..)
+                | TaggedOption::Track(_) => return None,
             }
         }
         (all.is_empty() || all == options.to_tagged_options(action))
@@ -269,6 +274,8 @@ impl Operation {
             operation.action,
             Action::Send(_)
                 | Action::Receive { .. }
+                | Action::ReceiveAs { .. }
+                | Action::Note(..)
                 | Action::Settle(_)
                 | Action::Nack { .. }
                 | Action::Reject { .. }
@@ -324,15 +331,17 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
     let (queue, terms): (_, EncodedCallParameters) = encoding::decode("an operation", rest).ok()?;
     let has_tags = matches!(terms, EncodedCallParameters::WithOptions(..));
     let (precondition, options) = terms.into_precondition_and_options(&mut action)?;
-    let level = required_cluster_level(&action).max(if options.consent.is_some() {
-        LEVEL_SAFE_DEFAULTS
-    } else if options.resets & Setting::SINCE_LEVEL_10 != 0 {
-        LEVEL_DROPPED_MESSAGES
-    } else if has_tags {
-        LEVEL_IDEMPOTENT_CALLS
-    } else {
-        LEVEL_OPERATIONS
-    });
+    let level = required_cluster_level(&action).max(
+        if options.consent.is_some() || options.resets & Setting::SINCE_LEVEL_11 != 0 {
+            LEVEL_SAFE_DEFAULTS
+        } else if options.resets & Setting::SINCE_LEVEL_10 != 0 {
+            LEVEL_DROPPED_MESSAGES
+        } else if has_tags {
+            LEVEL_IDEMPOTENT_CALLS
+        } else {
+            LEVEL_OPERATIONS
+        },
+    );
     let verb = match action {
         // Sends that begin with `SEND_PREFIX` were handled above, so this one has a non-canonical variant tag.
         Action::Send(_) => return None,
@@ -365,6 +374,9 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
             RequestKind::RedriveMessage { id, position: Some(position), to }
         }
         Action::RemoveAt { id, position } => RequestKind::RemoveAt { id, position },
+        Action::ReceiveAs { max, mode, worker } => RequestKind::ReceiveAs { max, mode, worker },
+        Action::Note(lease, note) => RequestKind::Note(lease, note.into()),
+        Action::Cancel(job) => RequestKind::Cancel(job.into()),
     };
     Some(Request { level, queue, terms: Some(CallParameters { precondition, options }), verb })
 }
@@ -378,6 +390,7 @@ fn decode_send<'a>(command: &'a [u8], mut reader: Reader<'a>) -> Option<Request<
     let has_tags = matches!(terms, EncodedCallParameters::WithOptions(..));
     let precondition = terms.into_precondition_of_send(&mut all, |it| &mut it.options)?;
     let level = match has_tags {
+        true if all.iter().any(|it| it.options.track) => LEVEL_SAFE_DEFAULTS,
         true if all.iter().any(|it| it.options.deliver_at_millis.is_some()) => {
             LEVEL_DELIVERY_CONTRACT
         }
@@ -395,6 +408,9 @@ fn required_cluster_level(action: &Action) -> u16 {
         matches!(it, Settlement::Return | Settlement::Remove | Settlement::Hide { .. })
     };
     match action {
+        Action::Schedule { action, .. } if action.settings().is_some_and(|it| it.track) => {
+            LEVEL_SAFE_DEFAULTS
+        }
         Action::Touch | Action::Nack { .. } | Action::RedriveMessage { .. } => {
             LEVEL_IDEMPOTENT_CALLS
         }
@@ -411,8 +427,14 @@ fn required_cluster_level(action: &Action) -> u16 {
         | Action::RemoveAt { .. }
         | Action::Reject { .. }
         | Action::Schedule { .. } => LEVEL_DELIVERY_CONTRACT,
-        Action::RestoreDropped { .. } | Action::DiscardDropped(_) => LEVEL_DROPPED_MESSAGES,
-        Action::Create(it) | Action::Update(it) if it.overflow == Overflow::DropOldest => {
+        Action::ReceiveAs { .. } | Action::Note(..) | Action::Cancel(_) => LEVEL_SAFE_DEFAULTS,
+        Action::RestoreDropped { filter, .. } | Action::DiscardDropped(filter) => {
+            if filter.needs_level_11() { LEVEL_SAFE_DEFAULTS } else { LEVEL_DROPPED_MESSAGES }
+        }
+        Action::Create(it) | Action::Update(it)
+            if it.overflow == Overflow::DropOldest
+                || it.non_default_settings_mask() & Setting::SINCE_LEVEL_11 != 0 =>
+        {
             LEVEL_SAFE_DEFAULTS
         }
         Action::Create(it) | Action::Update(it)

@@ -3,6 +3,7 @@
 use super::dropped::{DroppedPage, DroppedProgress, DroppedStatus};
 use super::failure::Failure;
 use super::invalid::BadValue;
+use super::job::{Cancellation, CompletedJobs, JobPage, JobState};
 use super::message::{Delivered, Sent};
 use super::schedule::ScheduleInfo;
 use super::settings::{QueueSettings, Retention, Setting};
@@ -110,6 +111,16 @@ pub enum Outcome {
     DefinedParts(Vec<Option<PartHistory>>),
     /// Up to 16 queues or topics whose age limit outages have postponed, each with the milliseconds so far.
     Overdue(Vec<(super::topic::Target, u64)>),
+    /// The records of jobs. Since level 11, like all below.
+    Jobs(Box<JobPage>),
+    /// The job that a cancellation has found, and its state afterwards.
+    Cancelled(MessageId, JobState),
+    /// The earliest first.
+    Cancellations(Vec<Cancellation>),
+    /// What a queue keeps of its completed jobs.
+    CompletedJobs(CompletedJobs),
+    /// How many completed jobs were discarded early, and up to 16 of their queues.
+    EvictedJobs(u64, Vec<(String, CompletedJobs)>),
 }
 
 /// Extra information that follows an [`Outcome`] if the client has asked for it.
@@ -359,6 +370,9 @@ pub enum Refusal {
         "the new limits omit its dead-letter queue; name it again, or remove it with an update"
     )]
     OmitsDeadLetterQueue,
+    /// The queue has no job with this id or key.
+    #[error("no such job; it was never sent or not tracked, or its record has ended")]
+    NoJob,
 }
 
 /// The outcome for one message of a send.

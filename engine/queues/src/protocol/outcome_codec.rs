@@ -30,6 +30,7 @@ pub(crate) fn response_to_reply(response: Response, is_detailed: bool) -> Reply 
         Response::Redrive(redrive) => Outcome::Redrive(*redrive),
         Response::Done => Outcome::Done,
         Response::Dropped(progress) => Outcome::DroppedProgress(progress),
+        Response::Cancelled(id, state) => Outcome::Cancelled(id, state),
         Response::Found(_) => unreachable!("no operation removes messages by id"),
     };
     outcome.wrap_in_reply()
@@ -116,6 +117,8 @@ impl Outcome {
                     .iter()
                     .map(|it| BodyRef { position: it.receipt.position, len: it.len }),
             );
+        } else if let Self::Jobs(page) = self {
+            bodies.extend(page.bodies());
         }
         let mut reply = Vec::with_capacity(self.usual_encoded_bytes());
         reply.push(OUTCOME_TAG);

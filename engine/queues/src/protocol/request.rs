@@ -9,6 +9,7 @@ use super::invalid::{
     Invalid, check_at_most, check_count, check_duration, check_lease, check_millis,
     check_queue_name,
 };
+use super::job::{JobNote, JobRef};
 use super::message::{LeaseRef, ReceiveMode};
 use super::operation::{CallOptions, Precondition, SendOptions, Settlement};
 use super::outcome::Refusal;
@@ -101,6 +102,13 @@ pub(crate) enum RequestKind<'a> {
         id: MessageId,
         position: Position,
     },
+    ReceiveAs {
+        max: u32,
+        mode: ReceiveMode,
+        worker: String,
+    },
+    Note(LeaseRef, Box<JobNote>),
+    Cancel(Box<JobRef>),
 }
 
 /// The messages of a send.
@@ -173,7 +181,12 @@ impl RequestKind<'_> {
                 check_count(all.len() as u64, limits::MESSAGES_PER_SEND_MAX)?;
                 all.iter().try_for_each(|sending| sending.check(queue, body_bytes_max))
             }
-            Self::Receive { max, mode, .. } => {
+            Self::ReceiveAs { worker, .. }
+                if !(1..=limits::WORKER_NAME_BYTES_MAX).contains(&worker.len()) =>
+            {
+                check_count(worker.len() as u64, limits::WORKER_NAME_BYTES_MAX)
+            }
+            Self::Receive { max, mode, .. } | Self::ReceiveAs { max, mode, .. } => {
                 check_messages(*max as usize)?;
                 match mode {
                     ReceiveMode::Take => Ok(()),
@@ -196,6 +209,8 @@ impl RequestKind<'_> {
             Self::RedriveMessage { to, .. } => {
                 to.iter().try_for_each(|to| check_queue_name(to.as_bytes()))
             }
+            Self::Note(_, note) => note.check(),
+            Self::Cancel(job) => job.check(),
             Self::RestoreDropped { max, .. } => check_messages(*max),
             Self::Remove(ids) => check_messages(ids.count),
             Self::Configure(retention) => check_retention(queue, retention),

@@ -2,6 +2,7 @@
 //! format of the release that its request came from.
 
 use super::dropped::DroppedProgress;
+use super::job::JobState;
 use super::message::{Browsed, Delivered};
 use super::outcome::{Accepted, Redrive, Refusal, Settled};
 use super::topic::Origin;
@@ -10,7 +11,7 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use engine::hlc::Hlc;
-use engine::ids::{LeaseToken, Position};
+use engine::ids::{LeaseToken, MessageId, Position};
 use engine::limits::usage::LimitReached;
 
 /// For each message of a response whose body was relocated: its index in the response, and the body's new log position.
@@ -29,6 +30,7 @@ pub(crate) enum Response {
     Removed(u64),
     Redrive(Box<Redrive>),
     Dropped(Box<DroppedProgress>),
+    Cancelled(MessageId, JobState),
     Done,
 }
 

@@ -7,6 +7,9 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use engine::hlc::Hlc;
 use engine::limits;
@@ -17,10 +20,12 @@ pub const SCHEDULE_HEADER: &str = "posthaste:schedule";
 /// The header that has the time for which a message was scheduled, in RFC 3339 and UTC.
 pub const TICK_HEADER: &str = "posthaste:scheduled-at";
 
+/// Encodes [`ScheduleSettings::track`], so that a client of level 10 can still list the schedule.
+const TRACK_HEADER: &str = "posthaste:track";
 const CATCH_UP_MILLIS_DEFAULT: u64 = 5 * 60 * 1_000;
 
 /// When a schedule sends, and what. Part of the log and snapshot formats.
-#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct ScheduleSettings {
     /// A cron expression of five fields, or of six with the second first.
@@ -39,7 +44,41 @@ pub struct ScheduleSettings {
     pub priority: u8,
     /// The time to live of each message, counted from its tick; at least a second.
     pub ttl_millis: Option<u64>,
+    /// Whether each message is a job, with a record. Since level 11.
+    pub track: bool,
 }
+
+impl Encode for ScheduleSettings {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let Self { cron, time_zone, catch_up_millis, body, group, priority, ttl_millis, .. } = self;
+        let headers = self.headers.iter().map(|(name, value)| (&**name, &**value));
+        let headers = Vec::from_iter(headers.chain(self.track.then_some((TRACK_HEADER, ""))));
+        (cron, time_zone, catch_up_millis, body, headers, group, priority, ttl_millis)
+            .encode(encoder)
+    }
+}
+
+impl<C> Decode<C> for ScheduleSettings {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let (cron, time_zone, catch_up_millis, body) = Decode::decode(decoder)?;
+        let mut headers = Vec::<(String, String)>::decode(decoder)?;
+        let (group, priority, ttl_millis) = Decode::decode(decoder)?;
+        let track = headers.pop_if(|it| it.0 == TRACK_HEADER && it.1.is_empty()).is_some();
+        Ok(Self {
+            cron,
+            time_zone,
+            catch_up_millis,
+            body,
+            headers,
+            group,
+            priority,
+            ttl_millis,
+            track,
+        })
+    }
+}
+
+bincode::impl_borrow_decode!(ScheduleSettings);
 
 /// A change of one schedule.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
@@ -113,6 +152,7 @@ impl ScheduleSettings {
             group: None,
             priority: 0,
             ttl_millis: None,
+            track: false,
         }
     }
 

@@ -110,6 +110,9 @@ pub struct QueueSettings {
     pub keep_dropped_millis: Option<u64>,
     /// What a new message does at [`Retention::max_messages`] or [`Retention::max_bytes`].
     pub overflow: Overflow,
+    /// How long the records of completed jobs are kept, up to 100 years. Above 0, every new message is a job. `None` is
+    /// 24 hours, or the retention of dropped messages if that is shorter. Since level 11.
+    pub keep_finished_millis: Option<u64>,
 }
 
 /// What happens when a message is sent to a queue that is at its size limit.
@@ -185,11 +188,13 @@ tagged_settings! {
     4: Backoff(backoff: Option<Backoff>),
     5: KeepDropped(keep_dropped_millis: Option<u64>),
     6: Overflow(overflow: Overflow),
+    7: KeepFinished(keep_finished_millis: Option<u64>),
 }
 
 impl Setting {
     /// The bits of the tags that need level 10.
     pub(crate) const SINCE_LEVEL_10: u32 = Self::ALL >> 5 << 5;
+    pub(crate) const SINCE_LEVEL_11: u32 = Self::ALL >> 7 << 7;
 }
 
 impl Retention {
@@ -230,7 +235,9 @@ impl QueueSettings {
         }
         check_millis(self.copy_delay_millis, 0, limits::DELAY_MILLIS_MAX)?;
         self.backoff.map_or(Ok(()), Backoff::check)?;
-        check_millis(self.keep_dropped_millis.unwrap_or(0), 0, limits::RETENTION_MILLIS_MAX)?;
+        for millis in [self.keep_dropped_millis, self.keep_finished_millis] {
+            check_millis(millis.unwrap_or(0), 0, limits::RETENTION_MILLIS_MAX)?;
+        }
         self.expired_to.iter().try_for_each(|name| check_queue_name(name.as_bytes()))?;
         if self.expired_to.as_deref() == Some(queue) {
             return Err(Invalid::OwnDeadLetters);

@@ -6,7 +6,8 @@
 //!  put   | message | options | terms |
 //! ```
 //!
-//! The settlements come first, so that their dead letters get places before the messages. Next: `verbs::transact`.
+//! The settlements come first, so that their dead letters get places before the messages. The results of jobs are the last
+//! puts. Next: `verbs::transact`.
 
 use super::invalid::{BadValue, Invalid};
 use super::message::{LeaseRef, Message};
@@ -43,6 +44,9 @@ pub struct Transaction {
     /// The idempotency key, as in [`CallOptions::once`](crate::CallOptions::once). It counts in the whole
     /// cluster.
     pub once: Option<CallId>,
+    /// The results of jobs, each with the index of its acknowledgement in `settle`, ascending. Its `to` names that
+    /// queue. A result is stored only if its job is kept. Since level 11.
+    pub results: Vec<(u32, Message)>,
 }
 
 /// One message of a [`Transaction`].
@@ -97,6 +101,8 @@ enum Term {
     TimeToLive(u64),
     DeliverAt(u64),
     UnreadableBody,
+    Track,
+    ResultOf(u32),
 }
 
 /// A transaction whose messages are read in place.
@@ -105,6 +111,7 @@ pub(crate) struct TransactionView<'a> {
     pub(crate) settle: Vec<(&'a str, LeaseRef, Settlement)>,
     pub(crate) put: Vec<PutView<'a>>,
     pub(crate) once: Option<CallId>,
+    pub(crate) results: Vec<(u32, PutView<'a>)>,
 }
 
 #[derive(Debug)]
@@ -146,6 +153,7 @@ impl Put {
             ttl_millis.map(Term::TimeToLive),
             deliver_at_millis.map(Term::DeliverAt),
             self.publish.iter().any(|it| it.is_body_unreadable).then_some(Term::UnreadableBody),
+            self.options.track.then_some(Term::Track),
         ];
         terms.into_iter().flatten().collect()
     }
@@ -170,12 +178,17 @@ impl Transaction {
         out: &mut Vec<u8>,
     ) {
         out.extend_from_slice(&PREFIX);
-        encoding::encode_into(&(self.put.len() as u64, &self.settle, self.once), out);
-        for put in &self.put {
-            let Message { id: _, from, to, sent_at: _, headers, body } = &put.message;
-            let (id, sent_at) = id_and_time(&put.message);
+        let count = (self.put.len() + self.results.len()) as u64;
+        encoding::encode_into(&(count, &self.settle, self.once), out);
+        let mut write = |message: &Message, options: &SendOptions, terms: &[Term]| {
+            let Message { id: _, from, to, sent_at: _, headers, body } = message;
+            let (id, sent_at) = id_and_time(message);
             encoding::encode_into(&(id, from, to, sent_at, headers, body), out);
-            encoding::encode_into(&(&put.options, put.terms()), out);
+            encoding::encode_into(&(options, terms), out);
+        };
+        self.put.iter().for_each(|put| write(&put.message, &put.options, &put.terms()));
+        for (ordinal, result) in &self.results {
+            write(result, &SendOptions::default(), &[Term::ResultOf(*ordinal)]);
         }
     }
 
@@ -184,8 +197,11 @@ impl Transaction {
     /// # Errors
     /// [`Invalid::Undecodable`].
     pub fn decode(bytes: &[u8]) -> Result<Self, Invalid> {
-        let TransactionView { settle, put, once } =
+        let TransactionView { settle, put, once, results } =
             TransactionView::decode(bytes).ok_or(Invalid::Undecodable)?;
+        let results = results.into_iter().map(|(ordinal, it)| {
+            Ok((ordinal, Message::decode(it.encoded).map_err(|_| Invalid::Undecodable)?))
+        });
         let put = put.into_iter().map(|PutView { sending, encoded, precondition, publish }| {
             let message = Message::decode(encoded).map_err(|_| Invalid::Undecodable)?;
             Ok(Put { message, options: sending.options, precondition, publish })
@@ -197,6 +213,7 @@ impl Transaction {
                 .collect(),
             put: put.collect::<Result<_, _>>()?,
             once,
+            results: results.collect::<Result<_, _>>()?,
         })
     }
 
@@ -218,8 +235,20 @@ impl<'a> TransactionView<'a> {
         });
         let settle = settle.collect::<Option<_>>()?;
         let once = read_value(&mut reader.0, "a call's id").ok()?;
-        let put = (0..puts).map(|_| PutView::read(command, &mut reader)).collect::<Option<_>>()?;
-        reader.is_empty().then_some(Self { settle, put, once })
+        let (mut put, mut results) = (Vec::new(), Vec::new());
+        for _ in 0..puts {
+            match PutView::read(command, &mut reader)? {
+                (it, Some(ordinal)) => results.push((ordinal, it)),
+                (it, None) if results.is_empty() => put.push(it),
+                (_, None) => return None,
+            }
+        }
+        reader.is_empty().then_some(Self { settle, put, once, results })
+    }
+
+    /// The puts and then the results, which is their order in the command.
+    pub(crate) fn messages(&self) -> impl Iterator<Item = &PutView<'a>> {
+        self.put.iter().chain(self.results.iter().map(|it| &it.1))
     }
 
     pub(crate) fn needs_level_9(&self) -> bool {
@@ -229,6 +258,8 @@ impl<'a> TransactionView<'a> {
 
     pub(crate) fn needs_level_11(&self) -> bool {
         self.settle.iter().any(|it| matches!(it.2, Settlement::Defer { .. }))
+            || !self.results.is_empty()
+            || self.put.iter().any(|it| it.sending.options.track)
     }
 
     /// Checks every name, count, duration and size against its limit.
@@ -250,12 +281,26 @@ impl<'a> TransactionView<'a> {
         for (number, put) in (1..).zip(&self.put) {
             put.check(body_bytes_max).map_err(|bad| bad.within(format!("message {number}")))?;
         }
-        Ok(())
+        self.check_results(body_bytes_max).map_err(|bad| bad.within("a result".into()))
+    }
+
+    fn check_results(&self, body_bytes_max: u32) -> Result<(), BadValue> {
+        let is_placed = |(ordinal, it): &(u32, PutView<'_>)| {
+            let settlement = self.settle.get(*ordinal as usize);
+            settlement.is_some_and(|(queue, _, how)| *queue == it.to() && how.is_acknowledgement())
+                && it.publish.is_none()
+        };
+        if !self.results.is_sorted_by(|a, b| a.0 < b.0) || !self.results.iter().all(is_placed) {
+            return Err(BadValue::new("its job", "it needs an acknowledgement of its own"));
+        }
+        self.results.iter().try_for_each(|(_, it)| it.check(body_bytes_max))
     }
 }
 
 impl<'a> PutView<'a> {
-    fn read(command: &'a [u8], reader: &mut Reader<'a>) -> Option<Self> {
+    /// Also returns the settlement whose result it is.
+    fn read(command: &'a [u8], reader: &mut Reader<'a>) -> Option<(Self, Option<u32>)> {
+        let mut result_of = None;
         let sending = MessageWithOptions::read(command, reader)?;
         let encoded = &command[sending.sent.span()];
         let mut put = Self { sending, encoded, precondition: Precondition::None, publish: None };
@@ -267,9 +312,11 @@ impl<'a> PutView<'a> {
                 Term::Priority(priority) => put.sending.options.priority = priority,
                 Term::TimeToLive(millis) => put.sending.options.ttl_millis = Some(millis),
                 Term::DeliverAt(millis) => put.sending.options.deliver_at_millis = Some(millis),
+                Term::Track => put.sending.options.track = true,
+                Term::ResultOf(ordinal) => result_of = Some(ordinal),
             }
         }
-        Some(put)
+        Some((put, result_of))
     }
 
     pub(crate) fn is_body_unreadable(&self) -> bool {
@@ -290,6 +337,11 @@ impl<'a> PutView<'a> {
     fn check(&self, body_bytes_max: u32) -> Result<(), BadValue> {
         match &self.publish {
             None => BadValue::check_queue_name("the queue's name", self.to())?,
+            Some(_) if self.sending.options.track => {
+                let problem =
+                    "a publish cannot be tracked; set keep_finished on the queues that subscribe";
+                return Err(BadValue::new("the option `track`", problem));
+            }
             Some(FilterChoice { chosen, .. }) => {
                 check_topic_name(self.to())?;
                 let subject_bytes = self.subject().len();

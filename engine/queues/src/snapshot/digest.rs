@@ -55,7 +55,11 @@ impl State {
             hashed.update_encoded(&self.dropped.ledger);
         }
         if self.legacy.has_level(LEVEL_SAFE_DEFAULTS) {
-            hashed.update_encoded(&(&self.losses.evicted, self.dropped.keep_set_in));
+            hashed.update_encoded(&(
+                &self.losses.evicted,
+                self.dropped.keep_set_in,
+                self.dropped.evicted_jobs,
+            ));
         }
         for range in self.id_ranges.iter() {
             hashed.update_u64s([]);

@@ -42,6 +42,8 @@ impl State {
         self.accounts.check_invariants(&self.queues, &self.send_keys);
         self.queues.check_invariants(self.check_keys());
         self.messages.check_lapsed_leases();
+        let queued = self.queues.iter().flat_map(|(_, it)| it.messages_after(&self.messages, None));
+        self.messages.check_job_index(queued.chain(self.detached.iter(&self.messages)));
     }
 
     fn rebuild_groups(&self, queue: &Queue) -> Groups {

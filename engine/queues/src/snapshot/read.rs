@@ -19,7 +19,7 @@ use crate::snapshot::format::{
     VERSION_WITH_DELIVERY_CONTRACT, VERSION_WITH_DROPPED_MESSAGES, VERSION_WITH_SAFE_DEFAULTS,
 };
 use crate::state::State;
-use crate::state::meta::{Namespace, QueueHistory, QueueMeta};
+use crate::state::meta::{Class, Namespace, QueueHistory, QueueMeta};
 use crate::state::queue::Volume;
 use crate::state::removals::Removals;
 use crate::state::schedules::Schedule;
@@ -49,7 +49,7 @@ pub(super) const INCONSISTENT_MESSAGE_ERROR: &str =
     "a message's state is inconsistent with its delivery count or position";
 
 /// The maximum size of one message's record in a snapshot.
-pub(super) const MESSAGE_BYTES_MAX: usize = 2_048;
+pub(super) const MESSAGE_BYTES_MAX: usize = 8_192;
 
 /// The item counts from a snapshot's header.
 #[derive(Default, Debug)]
@@ -134,7 +134,8 @@ impl State {
         }
         if version >= VERSION_WITH_SAFE_DEFAULTS {
             self.legacy.level = LEVEL_SAFE_DEFAULTS;
-            (self.losses.evicted, self.dropped.keep_set_in) = reader.value("the evictions")?;
+            (self.losses.evicted, self.dropped.keep_set_in, self.dropped.evicted_jobs) =
+                reader.value("the evictions")?;
         }
         self.token_last = LeaseToken(reader.number(COUNTER_MAX, "the last token")?);
         counts.sends_since_forgetting = reader.number(COUNTER_MAX, "the latest sends")?;
@@ -165,13 +166,20 @@ impl State {
     }
 
     fn read_namespace(&self, reader: &mut SnapshotReader<'_>) -> Result<Namespace, RestoreError> {
-        let max = 1 + u64::from(self.legacy.has_level(LEVEL_DROPPED_MESSAGES));
+        let max = 1
+            + u64::from(self.legacy.has_level(LEVEL_DROPPED_MESSAGES))
+            + u64::from(self.legacy.has_level(LEVEL_SAFE_DEFAULTS));
         let number = if self.legacy.has_level(LEVEL_IDEMPOTENT_CALLS) {
             reader.number(max, "whether it is a topic")?
         } else {
             0
         };
-        Ok([Namespace::Queues, Namespace::Topics, Namespace::DroppedQueues][number as usize])
+        Ok([
+            Namespace::Queues,
+            Namespace::Topics,
+            Namespace::DroppedQueues,
+            Namespace::FinishedQueues,
+        ][number as usize])
     }
 
     pub(super) fn read_queue<'a>(
@@ -264,7 +272,12 @@ impl State {
     pub(super) fn add_restored_queue(&mut self, head: RestoredQueue<'_>) -> Retention {
         let id = match head.namespace {
             Namespace::Topics => self.queues.find_or_add_topic(head.name),
-            Namespace::DroppedQueues => self.queues.find_or_add_dropped_queue(head.name),
+            Namespace::DroppedQueues => {
+                self.queues.find_or_add_dropped_queue(Class::Dropped, head.name)
+            }
+            Namespace::FinishedQueues => {
+                self.queues.find_or_add_dropped_queue(Class::Finished, head.name)
+            }
             Namespace::Queues => self.find_or_create(head.name),
         };
         if let Some(read) = head.meta {
@@ -427,6 +440,9 @@ impl State {
         };
         reader.check(fits, INCONSISTENT_MESSAGE_ERROR)?;
         self.messages.set_pending(slot, extension.pending);
+        if let Some(job) = extension.job {
+            self.restore_job(reader, slot, job, state)?;
+        }
         if let Some(letter) = letter {
             self.messages.become_dead_letter(slot, last.queue, letter);
             self.dead_letters.insert(&self.messages, &mut self.queues, slot);

@@ -1,12 +1,15 @@
-//! Reads and checks the parts of a snapshot that concern dropped messages. Next: `read`.
+//! Reads and checks the parts of a snapshot that concern dropped messages and jobs. Next: `read`.
 
 use super::format::COUNTER_MAX;
-use crate::protocol::dropped::DroppedTotals;
+use crate::protocol::dropped::{DropCause, DroppedTotals};
 use crate::protocol::settings::{QueueSettings, Retention};
 use crate::state::State;
 use crate::state::dropped::Ledger;
+use crate::store::job::Job;
 use crate::store::message::{MessageState, QueueId, Slot};
 use crate::store::slab::StateVersion;
+use alloc::sync::Arc;
+use engine::ids::Position;
 use engine::limits::RETENTION_MILLIS_MAX;
 use engine::state_machine::{RestoreError, SnapshotReader};
 
@@ -22,6 +25,31 @@ pub(super) fn read_ledger(reader: &mut SnapshotReader<'_>) -> Result<Ledger, Res
 }
 
 impl State {
+    pub(super) fn restore_job(
+        &mut self,
+        reader: &SnapshotReader<'_>,
+        slot: Slot,
+        job: Arc<Job>,
+        state: MessageState,
+    ) -> Result<(), RestoreError> {
+        let queue = &self.queues[self.messages[slot].queue];
+        let is_cancellable = |command: Position| {
+            let before = Position { offset: command.offset.wrapping_sub(1), ..command };
+            let mut later = self.messages.jobs_after(job.home.cancelling(), before);
+            state == MessageState::Leased
+                && queue.mask.home() == job.home
+                && command.offset > 0
+                && later.next().is_none_or(|(_, other)| other.cancelled_by != Some(command))
+        };
+        let is_valid = job.is_within_limits()
+            && !queue.is_topic()
+            && job.cancelled_by.is_none_or(is_cancellable)
+            && (job.result_offset.is_none() || queue.is_finished_queue());
+        reader.check(is_valid, "a job contradicts the state of its message")?;
+        self.messages.set_job(slot, Some(job));
+        Ok(())
+    }
+
     /// Counts a message that was just read as live or dropped.
     pub(super) fn count_restored_message(
         &mut self,
@@ -41,6 +69,8 @@ impl State {
         self.dropped.unremembered += u64::from(!message.is_in_dedup_window());
         let is_valid = letter
             .is_some_and(|it| it.queue_position() <= self.dropped.ledger.place_last)
+            && self.queues[message.queue].is_finished_queue()
+                == (self.messages.drop_cause(slot) == Some(DropCause::Completed))
             && message.state() == MessageState::Available
             && self.messages.urgency(slot).is_none_or(|it| it.expiry().is_none());
         reader.check(is_valid, "a dropped message has the state of a live one")

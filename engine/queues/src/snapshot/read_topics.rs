@@ -53,7 +53,7 @@ pub(super) fn read_extension(
     reader: &mut SnapshotReader<'_>,
 ) -> Result<Extension, RestoreError> {
     let extension = Extension::read(legacy, reader)?;
-    let Extension { role, urgency, subject, cause, pending } = &extension;
+    let Extension { role, urgency, subject, cause, pending, job } = &extension;
     let is_urgency_possible = |urgency: &Urgency| match urgency.ttl_millis {
         0 => *urgency == Urgency { priority: urgency.priority, ..Urgency::default() },
         millis => {
@@ -65,7 +65,7 @@ pub(super) fn read_extension(
         (1..=limits::SUBJECT_BYTES_MAX).contains(&it.len()) && matches!(role, Role::Copy { .. })
     });
     let is_bare = !matches!(role, Role::Publication { .. })
-        || *urgency == Urgency::default() && pending.is_none();
+        || *urgency == Urgency::default() && pending.is_none() && job.is_none();
     let is_fit = |cause: &FailureCause| {
         cause.reason().is_none_or(|it| (1..=limits::REASON_BYTES_MAX).contains(&it.len()))
     };

@@ -241,7 +241,11 @@ impl SnapshotWriter {
                     encoding::encode_into(&(state.dropped.ledger, ranges), &mut fields);
                 }
                 if state.legacy.has_level(LEVEL_SAFE_DEFAULTS) {
-                    let added = (&state.losses.evicted, state.dropped.keep_set_in);
+                    let added = (
+                        &state.losses.evicted,
+                        state.dropped.keep_set_in,
+                        state.dropped.evicted_jobs,
+                    );
                     encoding::encode_into(&added, &mut fields);
                 }
                 fields

@@ -9,7 +9,7 @@ mod frozen;
 
 pub(crate) use frozen::QueueHeader;
 
-use super::meta::{Namespace, QueueMeta, Timer};
+use super::meta::{Class, Namespace, QueueMeta, Timer};
 use super::queue::{Queue, QueueKind, watch_key};
 use crate::legacy::Legacy;
 use crate::protocol::reorder;
@@ -57,9 +57,9 @@ pub(crate) struct Catalog {
     topics_by_name: BTreeMap<Arc<str>, QueueId>,
     /// The topics that exist.
     topics: BTreeMap<Arc<str>, QueueId>,
-    /// The same two for dropped queues.
-    dropped_by_name: BTreeMap<Arc<str>, QueueId>,
-    dropped: BTreeMap<Arc<str>, QueueId>,
+    /// The same two for dropped queues, by their class.
+    dropped_by_name: [BTreeMap<Arc<str>, QueueId>; 2],
+    dropped: [BTreeMap<Arc<str>, QueueId>; 2],
     /// The queue of the latest send, cached so that lookups can try it first. Never a deleted queue, nor a topic.
     last: QueueId,
     free: BTreeSet<QueueId>,
@@ -239,7 +239,13 @@ impl Catalog {
         after: Option<QueueId>,
     ) -> impl Iterator<Item = QueueId> {
         let after = after.map(|id| (self[id].namespace(), &*self[id].name));
-        let all = [Namespace::Queues, Namespace::Topics, Namespace::DroppedQueues].into_iter();
+        let all = [
+            Namespace::Queues,
+            Namespace::Topics,
+            Namespace::DroppedQueues,
+            Namespace::FinishedQueues,
+        ]
+        .into_iter();
         all.filter(move |it| after.is_none_or(|after| after.0 <= *it)).flat_map(move |namespace| {
             let name = after.filter(|after| after.0 == namespace).map(|after| after.1);
             self.names(namespace).range::<str, _>(name_range_after(name)).map(|(_, id)| *id)
@@ -250,13 +256,18 @@ impl Catalog {
         match namespace {
             Namespace::Queues => &self.by_name,
             Namespace::Topics => &self.topics_by_name,
-            Namespace::DroppedQueues => &self.dropped_by_name,
+            Namespace::DroppedQueues => &self.dropped_by_name[Class::Dropped as usize],
+            Namespace::FinishedQueues => &self.dropped_by_name[Class::Finished as usize],
         }
     }
 
     /// The hidden queue with what the queue of this name has dropped.
     pub(crate) fn find_dropped_queue(&self, name: &str) -> Option<QueueId> {
-        self.dropped.get(name).copied()
+        self.find_of_class(Class::Dropped, name)
+    }
+
+    pub(crate) fn find_of_class(&self, class: Class, name: &str) -> Option<QueueId> {
+        self.dropped[class as usize].get(name).copied()
     }
 
     /// The existing queues whose names are greater than `after`, in the order of their names.
@@ -326,11 +337,12 @@ impl Catalog {
     }
 
     /// Like [`find_or_add_topic`](Self::find_or_add_topic), for a dropped queue.
-    pub(crate) fn find_or_add_dropped_queue(&mut self, name: &str) -> QueueId {
-        self.dropped_by_name.get(name).copied().unwrap_or_else(|| {
-            let id =
-                self.put(Queue::dropped_tombstone(name.into(), self.scope.mask_for_queue(name)));
-            self.dropped_by_name.insert(self[id].name.clone(), id);
+    pub(crate) fn find_or_add_dropped_queue(&mut self, class: Class, name: &str) -> QueueId {
+        self.dropped_by_name[class as usize].get(name).copied().unwrap_or_else(|| {
+            let mask = self.scope.mask_for_queue(name);
+            let id = self.put(Queue::dropped_tombstone(class, name.into(), mask));
+            let name = self[id].name.clone();
+            self.dropped_by_name[class as usize].insert(name, id);
             id
         })
     }
@@ -357,7 +369,7 @@ impl Catalog {
             QueueKind::Ordinary => &mut self.listed,
             QueueKind::ReorderBuffer => &mut self.buffers,
             QueueKind::Topic => &mut self.topics,
-            QueueKind::Dropped => &mut self.dropped,
+            QueueKind::Dropped(class) => &mut self.dropped[class as usize],
         };
         let Queue { name, kind, meta, groups, topic, .. } = queue;
         let destination = |meta: &QueueMeta| Some((meta.running_redrive()?.to.clone()?, id));
@@ -418,12 +430,12 @@ impl Catalog {
             self.woken.retain(|woken| *woken != id);
         }
         let kept = (queue.references, queue.weak_references, queue.purged);
-        let tombstone = match queue.namespace() {
-            Namespace::Queues => Queue::tombstone,
-            Namespace::Topics => Queue::topic_tombstone,
-            Namespace::DroppedQueues => Queue::dropped_tombstone,
+        let (name, mask) = (queue.name.clone(), queue.mask);
+        *queue = match queue.kind {
+            QueueKind::Ordinary | QueueKind::ReorderBuffer => Queue::tombstone(name, mask),
+            QueueKind::Topic => Queue::topic_tombstone(name, mask),
+            QueueKind::Dropped(class) => Queue::dropped_tombstone(class, name, mask),
         };
-        *queue = tombstone(queue.name.clone(), queue.mask);
         (queue.references, queue.weak_references, queue.purged) = kept;
         self.unreferenced.push(id);
     }
@@ -581,7 +593,7 @@ impl Catalog {
                 if queue.is_topic() {
                     self.topics_by_name.remove(&queue.name);
                 } else if queue.is_dropped_queue() {
-                    self.dropped_by_name.remove(&queue.name);
+                    self.dropped_by_name[queue.class() as usize].remove(&queue.name);
                 } else {
                     self.by_name.remove(&queue.name);
                     let found = self.by_key.find_entry(queue.key, |other| *other == id);
@@ -612,8 +624,7 @@ impl Catalog {
         garbage.add(self.buffers);
         garbage.add(self.topics_by_name);
         garbage.add(self.topics);
-        garbage.add(self.dropped_by_name);
-        garbage.add(self.dropped);
+        self.dropped_by_name.into_iter().chain(self.dropped).for_each(|it| garbage.add(it));
         garbage.add(self.abandonments);
         garbage.add(self.destinations);
         garbage.add(self.expiry_destinations);
@@ -626,7 +637,7 @@ impl Catalog {
     /// Checks the names, id masks, timers and references of all queues. `references` counts the dead letters that refer
     /// to each queue.
     pub(crate) fn check_invariants(&self, mut references: Vec<u64>) {
-        let named = self.by_name.len() + self.topics_by_name.len() + self.dropped_by_name.len();
+        let named = self.ids_by_name_after(None).count();
         assert!(self.list.len() == named + self.free.len(), "each_queue_has_one_name");
         let has_mask = |queue: &Queue| match queue.is_topic() {
             true => queue.mask == self.scope.mask_for_topic(&queue.name),
@@ -668,7 +679,7 @@ impl Catalog {
         let visible = self
             .visible_queues_after(None, true)
             .chain(self.topics_after(None))
-            .chain(self.dropped.values().copied());
+            .chain(self.dropped.iter().flat_map(|it| it.values().copied()));
         assert!(existing.eq(visible), "each_queue_has_one_name");
     }
 }

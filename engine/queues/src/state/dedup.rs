@@ -128,6 +128,11 @@ impl Dedup {
         self.table.entry(key.hash(), is_it, hasher(messages))
     }
 
+    /// Indexes a message that never holds its id, so that compaction finds it.
+    pub(crate) fn insert_released(&mut self, messages: &Messages, slot: Slot) {
+        self.table.entry(messages.key(slot).hash(), |_| false, hasher(messages)).insert(slot);
+    }
+
     /// Indexes up to [`PREFETCH_MAX`] restored messages. Returns whether all their keys are new.
     pub(crate) fn insert_restored_ids(
         &mut self,
@@ -141,7 +146,8 @@ impl Dedup {
         self.table.prefetch(&hashes[..numbers.len()]);
         numbers.into_iter().filter(|slot| messages.copy_of(*slot).is_none()).all(|slot| {
             let Entry::Vacant(vacant) = self.entry(messages, dropped, key(slot)) else {
-                return false;
+                self.insert_released(messages, slot);
+                return dropped.has_released_id(messages, slot);
             };
             vacant.insert(slot);
             true

@@ -1,10 +1,13 @@
 //! The accounts of dropped messages: their sizes and deadlines by queue.
 //!
 //! A queue's dropped messages are the dead letters of a hidden queue with the same name, its *dropped queue*, which
-//! exists while it has any. Only the [`Ledger`] and `keep_set_in` are replicated; the rest is derived. Next: `verbs::dropped`.
+//! exists while it has any. Its completed jobs are kept alike, in a dropped queue of a second [`Class`], its *finished queue*.
+//! Only the [`Ledger`], `keep_set_in` and `evicted_jobs` are replicated; the rest is derived. Next: `verbs::dropped`.
 
+use super::meta::Class;
 use super::queue::Queue;
 use crate::protocol::dropped::{DroppedTotals, KeepDropped};
+use crate::protocol::job::CompletedJobs;
 use crate::store::extension::Sharing;
 use crate::store::garbage::Garbage;
 use crate::store::message::{QueueId, Slot};
@@ -66,21 +69,13 @@ fn retention_end(since: Hlc, millis: u64) -> Hlc {
     if millis == 0 { Hlc::ZERO } else { since.after_millis(millis) }
 }
 
+/// The accounts of one class of dropped queues.
 #[derive(Default, Debug)]
-pub(crate) struct Dropped {
-    pub(crate) ledger: Ledger,
-    /// The log entry that last set the cluster's retention. Since level 11.
-    pub(crate) keep_set_in: LogIndex,
-    /// The number of dropped messages whose ids are outside the dedup window.
-    pub(crate) unremembered: u64,
-    /// For each publication with copies that were ever dropped: their number.
-    pub(crate) copies: BTreeMap<Slot, u32>,
-    /// The dropped queues that have to be counted again.
-    pub(crate) changed: Vec<QueueId>,
+pub(crate) struct Accounts {
     pub(crate) count: u64,
     pub(crate) memory_bytes: u64,
     pub(crate) disk_bytes: u64,
-    accounts: BTreeMap<QueueId, Account>,
+    by_id: BTreeMap<QueueId, Account>,
     by_memory: Ranking<u64>,
     by_disk: Ranking<u64>,
     /// The queues with the cluster's retention, so that a change of that moves none.
@@ -89,19 +84,9 @@ pub(crate) struct Dropped {
     by_deadline: Ranking<Hlc>,
 }
 
-impl Dropped {
-    pub(crate) fn default_keep_millis(&self) -> u64 {
-        self.ledger.keep_millis.unwrap_or(KeepDropped::DEFAULT.0)
-    }
-
-    pub(crate) fn mark_changed(&mut self, id: QueueId) {
-        if self.changed.last() != Some(&id) {
-            self.changed.push(id);
-        }
-    }
-
-    pub(crate) fn recount(&mut self, id: QueueId, queue: &Queue, messages: &Messages) {
-        if let Some(it) = self.accounts.remove(&id) {
+impl Accounts {
+    fn recount(&mut self, id: QueueId, queue: &Queue, messages: &Messages) {
+        if let Some(it) = self.by_id.remove(&id) {
             self.count -= it.count;
             self.memory_bytes -= it.memory_bytes;
             self.disk_bytes -= it.disk_bytes;
@@ -118,7 +103,7 @@ impl Dropped {
             self.by_disk.insert((it.disk_bytes, it.name.clone()), id);
             let (timers, at) = self.timers_for(&it);
             timers.insert((at, it.name.clone()), id);
-            self.accounts.insert(id, it);
+            self.by_id.insert(id, it);
         }
     }
 
@@ -129,24 +114,92 @@ impl Dropped {
         }
     }
 
-    /// The queue whose oldest message is the next to reach the end of its retention, and when.
-    pub(crate) fn next_expiry(&self) -> Option<(Hlc, QueueId)> {
+    fn next_expiry(&self, default_keep_millis: u64) -> Option<(Hlc, QueueId)> {
         let own = self.by_deadline.first_key_value().map(|((at, name), id)| (*at, name, *id));
-        let default = self.by_age.first_key_value().map(|((since, name), id)| {
-            (retention_end(*since, self.default_keep_millis()), name, *id)
-        });
+        let default = self.by_age.first_key_value();
+        let default = default
+            .map(|((since, name), id)| (retention_end(*since, default_keep_millis), name, *id));
         own.into_iter().chain(default).min().map(|(at, _, id)| (at, id))
-    }
-
-    /// The queue that has to give up a message for a budget.
-    pub(crate) fn next_to_evict(&self, memory_bytes_max: u64) -> Option<QueueId> {
-        let for_memory = (self.memory_bytes > memory_bytes_max).then_some(&self.by_memory);
-        let ranking = for_memory.or(self.ledger.disk_bytes_target.map(|_| &self.by_disk))?;
-        ranking.values().next_back().copied()
     }
 
     pub(crate) fn largest_first(&self) -> impl Iterator<Item = QueueId> {
         self.by_memory.values().rev().copied()
+    }
+
+    fn discard(self, garbage: &mut Garbage) {
+        garbage.add(self.by_id);
+        garbage.add(self.by_memory);
+        garbage.add(self.by_disk);
+        garbage.add(self.by_age);
+        garbage.add(self.by_deadline);
+    }
+}
+
+/// Finished jobs yield first.
+const ORDER_OF_DISCARDS: [Class; 2] = [Class::Finished, Class::Dropped];
+
+#[derive(Default, Debug)]
+pub(crate) struct Dropped {
+    pub(crate) ledger: Ledger,
+    /// The log entry that last set the cluster's retention. Since level 11.
+    pub(crate) keep_set_in: LogIndex,
+    /// How many completed jobs were discarded for a budget. Since level 11.
+    pub(crate) evicted_jobs: u64,
+    /// The number of dropped messages whose ids are outside the dedup window.
+    pub(crate) unremembered: u64,
+    /// For each publication with copies that were ever dropped: their number.
+    pub(crate) copies: BTreeMap<Slot, u32>,
+    /// The dropped queues that have to be counted again.
+    pub(crate) changed: Vec<QueueId>,
+    /// The sums over both classes.
+    pub(crate) count: u64,
+    pub(crate) disk_bytes: u64,
+    by_class: [Accounts; 2],
+}
+
+impl Dropped {
+    pub(crate) fn default_keep_millis(&self) -> u64 {
+        self.ledger.keep_millis.unwrap_or(KeepDropped::DEFAULT.0)
+    }
+
+    pub(crate) fn default_keep_millis_of(&self, class: Class) -> u64 {
+        match class {
+            Class::Dropped => self.default_keep_millis(),
+            Class::Finished => self.default_keep_millis().min(CompletedJobs::KEEP_MILLIS_DEFAULT),
+        }
+    }
+
+    pub(crate) fn accounts(&self, class: Class) -> &Accounts {
+        &self.by_class[class as usize]
+    }
+
+    pub(crate) fn mark_changed(&mut self, id: QueueId) {
+        if self.changed.last() != Some(&id) {
+            self.changed.push(id);
+        }
+    }
+
+    pub(crate) fn recount(&mut self, id: QueueId, queue: &Queue, messages: &Messages) {
+        self.by_class[queue.class() as usize].recount(id, queue, messages);
+        self.count = self.by_class.iter().map(|it| it.count).sum();
+        self.disk_bytes = self.by_class.iter().map(|it| it.disk_bytes).sum();
+    }
+
+    /// The queue whose oldest message is the next to reach the end of its retention, and when.
+    pub(crate) fn next_expiry(&self) -> Option<(Hlc, QueueId)> {
+        let of = |class| self.accounts(class).next_expiry(self.default_keep_millis_of(class));
+        ORDER_OF_DISCARDS.into_iter().filter_map(of).min_by_key(|it| it.0)
+    }
+
+    /// The queue that has to give up a message for a budget.
+    pub(crate) fn next_to_evict(&self, memory_bytes_max: impl Fn(Class) -> u64) -> Option<QueueId> {
+        let is_over = |class: &Class| self.accounts(*class).memory_bytes > memory_bytes_max(*class);
+        if let Some(class) = ORDER_OF_DISCARDS.into_iter().find(is_over) {
+            return self.accounts(class).largest_first().next();
+        }
+        self.ledger.disk_bytes_target?;
+        let largest = |class| self.accounts(class).by_disk.values().next_back().copied();
+        ORDER_OF_DISCARDS.into_iter().find_map(largest)
     }
 
     /// Whether a slot would have been freed, had dropped messages not been kept. Its id is then free for a new message.
@@ -170,11 +223,7 @@ impl Dropped {
 
     pub(crate) fn discard(self, garbage: &mut Garbage) {
         garbage.add(self.copies);
-        garbage.add(self.accounts);
-        garbage.add(self.by_memory);
-        garbage.add(self.by_disk);
-        garbage.add(self.by_age);
-        garbage.add(self.by_deadline);
+        self.by_class.into_iter().for_each(|it| it.discard(garbage));
     }
 
     pub(crate) fn check_invariants<'a>(
@@ -182,12 +231,16 @@ impl Dropped {
         queues: impl Iterator<Item = (QueueId, &'a Queue)>,
         messages: &Messages,
     ) {
-        let (mut fresh, mut unremembered) = (BTreeMap::new(), 0);
+        let (mut fresh, mut unremembered) = ([BTreeMap::new(), BTreeMap::new()], 0);
         for (id, queue) in queues.filter(|(_, it)| it.is_dropped_queue() && !it.meta.is_deleted) {
-            fresh.insert(id, Account::of(queue, messages).expect("dropped_queues_are_not_empty"));
+            fresh[queue.class() as usize]
+                .insert(id, Account::of(queue, messages).expect("dropped_queues_are_not_empty"));
             unremembered += queue.unremembered;
         }
-        assert!(fresh == self.accounts, "dropped_messages_are_counted");
+        assert!(
+            fresh.iter().eq(self.by_class.iter().map(|it| &it.by_id)),
+            "dropped_messages_are_counted"
+        );
         assert!(unremembered == self.unremembered, "dropped_messages_are_counted");
     }
 }

@@ -2,6 +2,7 @@
 //! Next: `catalog`, which alone changes its timers and settings.
 
 use crate::protocol::failure::Backoff;
+use crate::protocol::job::CompletedJobs;
 use crate::protocol::outcome::{Redrive, RedriveSkippedMessages, RedriveState};
 use crate::protocol::settings::{Overflow, QueueSettings, Retention, Setting};
 use crate::store::message::QueueId;
@@ -23,6 +24,29 @@ pub(crate) enum Namespace {
     Queues,
     Topics,
     DroppedQueues,
+    FinishedQueues,
+}
+
+/// The two classes of dropped queues.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Class {
+    /// What rules and cancellations have removed from a queue.
+    Dropped,
+    /// A queue's completed jobs, each followed by its result.
+    Finished,
+}
+
+impl Class {
+    /// A queue's own retention. Unless it says otherwise, no completed job is kept longer than a dropped message.
+    pub(crate) fn keep_millis(self, settings: &QueueSettings) -> Option<u64> {
+        let of_dropped = settings.keep_dropped_millis;
+        match self {
+            Self::Dropped => of_dropped,
+            Self::Finished => settings
+                .keep_finished_millis
+                .or(of_dropped.map(|it| it.min(CompletedJobs::KEEP_MILLIS_DEFAULT))),
+        }
+    }
 }
 
 /// A queue's timestamps, settings and timers. Part of the snapshot format, and cheap to copy when a snapshot begins.
@@ -113,6 +137,16 @@ impl QueueMeta {
 
     pub(crate) fn keep_dropped_millis(&self) -> Option<u64> {
         self.settings.as_ref()?.keep_dropped_millis
+    }
+
+    pub(crate) fn keep_millis(&self, class: Class) -> Option<u64> {
+        class.keep_millis(self.settings.as_ref()?)
+    }
+
+    /// Whether every new message is a job.
+    #[inline]
+    pub(crate) fn tracks_all(&self) -> bool {
+        self.settings.as_ref().is_some_and(|it| it.keep_finished_millis > Some(0))
     }
 
     pub(crate) fn rejects_overflow(&self) -> bool {

@@ -37,6 +37,7 @@ use super::store::messages::Messages;
 use super::store::slab::StateVersion;
 use crate::state::definitions::DefinitionsHistory;
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position, UserId};
 use engine::timekeeping::Timeline;
@@ -73,6 +74,8 @@ pub(crate) struct State {
     pub(crate) now: Hlc,
     /// The user whose command is being applied.
     pub(crate) author: UserId,
+    /// The name that the consumer has given, while its receive is applied.
+    pub(crate) worker: Option<Arc<str>>,
     /// The queue position to assign to the next dead letter. Set before any step that can produce one.
     pub(crate) place_next: Position,
     pub(crate) pausing: CommandPauseState,
@@ -129,6 +132,7 @@ impl State {
             index: LogIndex::ZERO,
             now: Hlc::ZERO,
             author: UserId::ZERO,
+            worker: None,
             place_next: Position::default(),
             pausing: CommandPauseState::Forbidden,
             purged_so_far: 0,

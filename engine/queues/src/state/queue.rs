@@ -13,7 +13,7 @@ pub(crate) use size_limit::Volume;
 use super::cursor::{Cursor, MessageFilter};
 use super::drops::DropDeadline;
 use super::groups::{GroupMemberKey, Groups};
-use super::meta::{Namespace, QueueHistory, QueueMeta, SortKey, Timer};
+use super::meta::{Class, Namespace, QueueHistory, QueueMeta, SortKey, Timer};
 use super::subscribers::Topic;
 use super::urgency::{KeptIndexes, UrgencyIndex};
 use crate::protocol::accounting::TopicRouting;
@@ -65,8 +65,8 @@ pub(crate) enum QueueKind {
     ReorderBuffer,
     /// Its messages are those that it retains.
     Topic,
-    /// Its messages are those that the queue of the same name has dropped.
-    Dropped,
+    /// Its messages are those that the queue of the same name has dropped or completed.
+    Dropped(Class),
 }
 
 /// A queue's messages that were purged and are not freed yet; see `detached`.
@@ -126,6 +126,7 @@ pub(crate) struct Queue {
     pub(crate) unremembered: u64,
     pub(crate) purged: PurgedMessages,
     pub(crate) sent_total: u64,
+    /// In a finished queue: the jobs that were evicted.
     pub(crate) dropped_total: u64,
     pub(crate) dead_lettered_total: u64,
     pub(crate) removals: Removals,
@@ -177,19 +178,30 @@ impl Queue {
         Self { key: !watch_key(&name), kind: QueueKind::Topic, ..Self::tombstone(name, mask) }
     }
 
-    pub(crate) fn dropped_tombstone(name: Arc<str>, mask: MessageIdMask) -> Self {
-        Self { kind: QueueKind::Dropped, ..Self::tombstone(name, mask) }
+    /// Whether it is a dropped queue of either class.
+    pub(crate) fn is_dropped_queue(&self) -> bool {
+        matches!(self.kind, QueueKind::Dropped(_))
     }
 
-    pub(crate) fn is_dropped_queue(&self) -> bool {
-        self.kind == QueueKind::Dropped
+    pub(crate) fn is_finished_queue(&self) -> bool {
+        self.kind == QueueKind::Dropped(Class::Finished)
+    }
+
+    /// The class of a dropped queue.
+    pub(crate) fn class(&self) -> Class {
+        if self.is_finished_queue() { Class::Finished } else { Class::Dropped }
+    }
+
+    pub(crate) fn dropped_tombstone(class: Class, name: Arc<str>, mask: MessageIdMask) -> Self {
+        Self { kind: QueueKind::Dropped(class), ..Self::tombstone(name, mask) }
     }
 
     pub(crate) fn namespace(&self) -> Namespace {
         match self.kind {
             QueueKind::Ordinary | QueueKind::ReorderBuffer => Namespace::Queues,
             QueueKind::Topic => Namespace::Topics,
-            QueueKind::Dropped => Namespace::DroppedQueues,
+            QueueKind::Dropped(Class::Dropped) => Namespace::DroppedQueues,
+            QueueKind::Dropped(Class::Finished) => Namespace::FinishedQueues,
         }
     }
 

@@ -25,6 +25,7 @@ pub(crate) struct UrgencyIndex {
     with_ttl: u64,
     /// The number of messages that wait for room in the queue for dead letters or expired messages.
     pub(crate) outgoing: u64,
+    pub(crate) jobs: u64,
 }
 
 /// Which of the two indexes a queue keeps.
@@ -95,6 +96,7 @@ impl UrgencyIndex {
         self.extension_bytes += messages.extension_bytes(slot);
         self.with_ttl += has_ttl(messages, slot);
         self.outgoing += is_outgoing(messages, slot);
+        self.jobs += u64::from(messages.job(slot).is_some());
         self.update(kept, messages, slot, messages[slot].state());
     }
 
@@ -102,6 +104,7 @@ impl UrgencyIndex {
         self.extension_bytes -= messages.extension_bytes(slot);
         self.with_ttl -= has_ttl(messages, slot);
         self.outgoing -= is_outgoing(messages, slot);
+        self.jobs -= u64::from(messages.job(slot).is_some());
         self.update(kept, messages, slot, MessageState::Gone);
     }
 

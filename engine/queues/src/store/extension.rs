@@ -1,6 +1,7 @@
-//! What only some messages have: a shared body, a priority, a time to live or the cause of a failure.
+//! What only some messages have: a shared body, a priority, a time to live, the cause of a failure or a job.
 //! Next: `messages::copies`, which stores it.
 
+use super::job::Job;
 use super::message::Slot;
 use crate::legacy::Legacy;
 use crate::protocol::failure::FailureCause;
@@ -9,7 +10,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
-use engine::agreement::LEVEL_DELIVERY_CONTRACT;
+use engine::agreement::{LEVEL_DELIVERY_CONTRACT, LEVEL_SAFE_DEFAULTS};
 use engine::encoding;
 use engine::hlc::Hlc;
 use engine::state_machine::{RestoreError, SnapshotReader};
@@ -63,12 +64,17 @@ pub(crate) struct Extension {
     pub(crate) subject: Option<Arc<str>>,
     pub(crate) cause: Option<FailureCause>,
     pub(crate) pending: Option<Arc<Pending>>,
+    pub(crate) job: Option<Arc<Job>>,
 }
+
+/// Precedes a job, so that other messages pay nothing for it. No [`Role`] begins with this byte.
+const JOB_TAG: u8 = 250;
 
 impl Extension {
     /// Appends the fields that exist at the current cluster level.
     pub(crate) fn write(&self, legacy: Legacy, out: &mut Vec<u8>) {
-        let Self { role, urgency, subject, cause, pending } = self;
+        let Self { role, urgency, subject, cause, pending, job } = self;
+        job.iter().for_each(|job| encoding::encode_into(&(JOB_TAG, job), out));
         encoding::encode_into(&(role, urgency, subject, cause), out);
         if legacy.has_level(LEVEL_DELIVERY_CONTRACT) {
             encoding::encode_into(pending, out);
@@ -80,10 +86,14 @@ impl Extension {
         reader: &mut SnapshotReader<'_>,
     ) -> Result<Self, RestoreError> {
         let what = "a message's extension";
+        let mut job = None;
+        if legacy.has_level(LEVEL_SAFE_DEFAULTS) && reader.rest().first() == Some(&JOB_TAG) {
+            job = Some(reader.value::<(u8, _)>("a job")?.1);
+        }
         let (role, urgency, subject, cause) = reader.value(what)?;
         let pending =
             if legacy.has_level(LEVEL_DELIVERY_CONTRACT) { reader.value(what)? } else { None };
-        Ok(Self { role, urgency, subject, cause, pending })
+        Ok(Self { role, urgency, subject, cause, pending, job })
     }
 }
 

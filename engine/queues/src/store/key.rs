@@ -9,6 +9,7 @@
 //! rule for duplicates.
 
 use super::expiring::ScopedKeyHash;
+use super::job::Home;
 use super::table::folded_multiply;
 use engine::ids::{LogIndex, MessageId};
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
@@ -56,6 +57,10 @@ impl MessageIdMask {
     #[inline]
     pub(crate) fn key_for_id(self, id: MessageId) -> MessageKey {
         MessageKey::new(u128::from_le_bytes(id.0) ^ self.0)
+    }
+
+    pub(crate) fn home(self) -> Home {
+        Home(self.0 as u64)
     }
 
     /// The inverse of [`key_for_id`](Self::key_for_id).

@@ -18,12 +18,14 @@
 
 mod copies;
 mod frozen;
+mod jobs;
 
 pub(crate) use frozen::MessageMetadata;
 
 use super::entries::LogEntryInfo;
 use super::extension::{Sharing, Urgency};
 use super::garbage::Garbage;
+use super::job::Job;
 use super::key::MessageKey;
 use super::message::{
     DeadLetter, MessageState, NO_SLOT, OptionalMessageFields, QueueId, QueuedMessage, Slot,
@@ -99,6 +101,10 @@ pub(crate) struct Messages {
     urgencies: SparseColumn<Urgency>,
     causes: SparseColumn<Option<FailureCause>>,
     pending: SparseColumn<Option<Arc<Pending>>>,
+    jobs: SparseColumn<Option<Arc<Job>>>,
+    job_index: BTreeMap<(u64, Position), Slot>,
+    /// The watch keys of jobs that have finished, gone or been cancelled since they were last taken.
+    pub(crate) job_wake_ups: Vec<u64>,
     /// For each record in `entries`: how many copies of its publications were ever made.
     copies_of_entry: Column<u32>,
     /// That count for the latest entry, if its record was freed. The entry may still publish more, under a new record.
@@ -200,6 +206,7 @@ impl Messages {
         self.urgencies.shrink(chunk, &is_used);
         self.causes.shrink(chunk, &is_used);
         self.pending.shrink(chunk, &is_used);
+        self.jobs.shrink(chunk, &is_used);
     }
 
     /// Reassigns a message to `queue` as a dead letter. The caller links it there.
@@ -367,6 +374,9 @@ impl Messages {
         }
         self.set_urgency(slot, Urgency::default());
         self.set_pending(slot, None);
+        if self.job(slot).is_some() {
+            self.set_job(slot, None);
+        }
         let message = &mut self.queued[slot];
         let before = message.clone();
         message.set_state(MessageState::Gone);
@@ -607,6 +617,8 @@ impl Messages {
         self.urgencies.discard::<24>(garbage);
         self.causes.discard::<24>(garbage);
         self.pending.discard::<8>(garbage);
+        self.jobs.discard::<8>(garbage);
+        garbage.add(self.job_index);
         self.copies_of_entry.discard::<4>(garbage);
         garbage.add(self.lapsed);
     }

@@ -9,6 +9,7 @@ pub(crate) mod garbage;
 pub(crate) mod holds;
 pub(crate) mod id_expiry;
 pub(crate) mod id_range;
+pub(crate) mod job;
 pub(crate) mod key;
 pub(crate) mod message;
 pub(crate) mod messages;

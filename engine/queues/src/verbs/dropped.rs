@@ -13,6 +13,7 @@ use crate::protocol::outcome::Refusal;
 use crate::protocol::response::RefusalCause;
 use crate::protocol::settings::QueueSettings;
 use crate::state::State;
+use crate::state::meta::Class;
 use crate::state::queue::QueueKind;
 use crate::store::message::{DeadLetter, QueueId, Slot};
 use crate::store::slab::StateVersion;
@@ -26,6 +27,8 @@ use engine::probes::Probe;
 const PLACE_OFFSET_FIRST: u32 = 1 << 30;
 /// The budget of memory lies between these fractions of the state limit.
 const MEMORY_DIVISORS: (u64, u64) = (64, 8);
+/// Finished jobs may take more of what live and dropped messages leave free.
+const MEMORY_DIVISORS_OF_FINISHED: (u64, u64) = (64, 2);
 
 impl State {
     /// Moves a hidden message to its queue's dropped queue. Returns false if that keeps none.
@@ -39,8 +42,11 @@ impl State {
         if self.legacy.dropped_messages_are_destroyed() || from.kind != QueueKind::Ordinary {
             return false;
         }
-        let (name, keep_millis) = (from.name.clone(), from.meta.keep_dropped_millis());
-        let Some((to, place)) = self.take_dropped_place(&name, keep_millis) else { return false };
+        let class = if cause == DropCause::Completed { Class::Finished } else { Class::Dropped };
+        let (name, keep_millis) = (from.name.clone(), from.meta.keep_millis(class));
+        let Some((to, place)) = self.take_dropped_place(class, &name, keep_millis) else {
+            return false;
+        };
         let before = self.messages.dead_letter_at(StateVersion::Now, slot);
         if let Some(copy) = self.messages.copy_of(slot)
             && self.messages.drop_cause(slot).is_none()
@@ -66,28 +72,33 @@ impl State {
     /// none, which counts the message as expired.
     pub(super) fn take_dropped_place(
         &mut self,
+        class: Class,
         name: &str,
         keep_millis: Option<u64>,
     ) -> Option<(QueueId, Position)> {
-        if keep_millis.unwrap_or(self.dropped.default_keep_millis()) == 0 {
-            self.dropped.ledger.totals.expired += 1;
+        if keep_millis.unwrap_or(self.dropped.default_keep_millis_of(class)) == 0 {
+            self.dropped.ledger.totals.expired += u64::from(class == Class::Dropped);
             return None;
         }
-        let to = self.queues.find_or_add_dropped_queue(name);
+        let to = self.queues.find_or_add_dropped_queue(class, name);
         self.create_from_tombstone(to);
         self.set_dropped_retention(to, keep_millis.or(self.inherited_retention(to)));
+        Some((to, self.next_dropped_place()))
+    }
 
+    pub(super) fn next_dropped_place(&mut self) -> Position {
         let ledger = &mut self.dropped.ledger;
         let next = Position { offset: ledger.place_last.offset + 1, ..ledger.place_last };
         let place = next.max(Position { index: self.index, offset: PLACE_OFFSET_FIRST });
         (ledger.place_last, ledger.added) = (place, ledger.added + 1);
-        Some((to, place))
+        place
     }
 
     /// The retention of the dropped queue `id`, once its queue is given the retention `own`.
     pub(super) fn retention_after_update(&self, id: QueueId, own: Option<u64>) -> Option<u64> {
         let queue = self.queues.find(&self.queues[id].name);
-        let is_unset = queue.is_some_and(|it| self.queues[it].meta.keep_dropped_millis().is_some());
+        let class = self.queues[id].class();
+        let is_unset = queue.is_some_and(|it| self.queues[it].meta.keep_millis(class).is_some());
         own.or(self.inherited_retention(id).filter(|_| !is_unset))
     }
 
@@ -95,7 +106,7 @@ impl State {
     fn inherited_retention(&self, id: QueueId) -> Option<u64> {
         let millis = self.queues[id].meta.keep_dropped_millis()?;
         (!self.legacy.recreation_shortens_retention()
-            && millis > self.dropped.default_keep_millis())
+            && millis > self.dropped.default_keep_millis_of(self.queues[id].class()))
         .then_some(millis)
     }
 
@@ -148,36 +159,47 @@ impl State {
         self.recount_dropped();
     }
 
-    fn dropped_memory_bytes_max(&self) -> u64 {
+    fn dropped_memory_bytes_max(&self, class: Class) -> u64 {
         let live = self.state_size_usage(0);
-        live.max
-            .saturating_sub(live.used)
-            .clamp(live.max / MEMORY_DIVISORS.0, live.max / MEMORY_DIVISORS.1)
+        let (others, (most, least)) = match class {
+            Class::Dropped => (0, MEMORY_DIVISORS),
+            Class::Finished => {
+                (self.dropped.accounts(Class::Dropped).memory_bytes, MEMORY_DIVISORS_OF_FINISHED)
+            }
+        };
+        live.max.saturating_sub(live.used + others).clamp(live.max / most, live.max / least)
+    }
+
+    fn next_to_evict(&self) -> Option<QueueId> {
+        self.dropped.next_to_evict(|class| self.dropped_memory_bytes_max(class))
     }
 
     #[inline(never)]
     pub(super) fn next_discard_deadline(&self) -> Option<Hlc> {
-        let eviction = self.dropped.next_to_evict(self.dropped_memory_bytes_max());
-        eviction.map(|_| Hlc::ZERO).or_else(|| Some(self.dropped.next_expiry()?.0))
+        self.next_to_evict().map(|_| Hlc::ZERO).or_else(|| Some(self.dropped.next_expiry()?.0))
     }
 
     /// Discards a bounded number of the messages that are past their retention or over a budget.
     #[inline(never)]
     pub(super) fn discard_due_dropped(&mut self) {
-        let memory_bytes_max = self.dropped_memory_bytes_max();
         // A clock jump restarts retention. Suspending it would hold up the expiry of live messages too.
         let jumped_to = self.timeline.leap().map_or(Hlc::ZERO, |it| it.to);
         let added = core::mem::take(&mut self.dropped.ledger.added);
         for _ in 0..u64::from(DROPS_PER_ENTRY_MAX.get()) + added {
             let expired =
                 self.dropped.next_expiry().filter(|(at, _)| *at <= self.now).map(|it| it.1);
-            let Some(id) = expired.or_else(|| self.dropped.next_to_evict(memory_bytes_max)) else {
+            let Some(id) = expired.or_else(|| self.next_to_evict()) else {
                 break;
             };
             self.messages.work.charge_with_limit(1, 1);
             if expired.is_some() && self.queues[id].history.resumed.0 < jumped_to {
                 self.queues[id].history.resumed.0 = jumped_to;
                 self.dropped.mark_changed(id);
+            } else if self.queues[id].is_finished_queue() {
+                let count = u64::from(expired.is_none());
+                self.queues[id].dropped_total += count;
+                self.dropped.evicted_jobs = self.dropped.evicted_jobs.saturating_add(count);
+                self.erase_completed_job(self.queues[id].first().expect("it is not empty"));
             } else {
                 Probe("a dropped message is evicted for a budget").hit_if(expired.is_none());
                 let totals = &mut self.dropped.ledger.totals;

@@ -4,7 +4,7 @@ use crate::protocol::outcome::Refusal;
 use crate::protocol::response::{RefusalCause, Response};
 use crate::protocol::settings::{QueueSettings, Retention};
 use crate::state::State;
-use crate::state::meta::QueueMeta;
+use crate::state::meta::{Class, QueueMeta};
 use crate::state::quotas::Quotas;
 use crate::store::message::QueueId;
 use alloc::sync::Arc;
@@ -95,9 +95,11 @@ impl State {
         {
             self.queues.wake_for_keepalive(id);
         }
-        if let Some(dropped) = self.queues.find_dropped_queue(&self.queues[id].name) {
-            let millis = self.retention_after_update(dropped, settings.keep_dropped_millis);
-            self.set_dropped_retention(dropped, millis);
+        for class in [Class::Dropped, Class::Finished] {
+            if let Some(dropped) = self.queues.find_of_class(class, &self.queues[id].name) {
+                let millis = self.retention_after_update(dropped, class.keep_millis(&settings));
+                self.set_dropped_retention(dropped, millis);
+            }
         }
         self.set_limits(id, retention, dead_letter);
         self.queues.change_meta(id, |meta| meta.settings = Some(Arc::new(settings)));

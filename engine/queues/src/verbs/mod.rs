@@ -12,6 +12,7 @@ mod dead_letter;
 mod definitions;
 mod dropped;
 mod idle;
+mod jobs;
 mod lookup;
 mod manage;
 mod migrate;
@@ -47,6 +48,7 @@ use super::state::{CommandPauseState, State};
 use super::store::message::QueueId;
 use crate::protocol::accounting::RemovalCause;
 use alloc::sync::Arc;
+use alloc::vec;
 use engine::ids::Position;
 use engine::state_machine::CommandContext;
 use retention::MayMove;
@@ -86,6 +88,11 @@ impl State {
                 .receive(name, max, mode, notes_first_delivery, call)
                 .map(Response::Received);
         }
+        if let RequestKind::ReceiveAs { max, mode, worker } = &request.verb {
+            self.check_precondition(request)?;
+            let call = call.map(|call| (call, position));
+            return self.receive_as(worker, name, *max, *mode, call).map(Response::Received);
+        }
         call.map_or(Ok(()), |call| self.refuse_if_already_applied(call))?;
         // An `as_of` index at or after this entry excludes nothing, so treat it as absent.
         options.as_of = options.as_of.filter(|as_of| *as_of < position.index);
@@ -114,7 +121,9 @@ impl State {
         let (name, queue) = (request.queue, self.queues.find(request.queue));
         let existing = queue.ok_or(Refusal::NoQueue);
         Ok(match &request.verb {
-            RequestKind::Send { .. } | RequestKind::Receive { .. } => {
+            RequestKind::Send { .. }
+            | RequestKind::Receive { .. }
+            | RequestKind::ReceiveAs { .. } => {
                 unreachable!("the callers apply these")
             }
             RequestKind::Settle { leases, counts_late } => {
@@ -145,7 +154,11 @@ impl State {
                 self.redrive_message(existing?, *id, *position, to.as_deref())?;
                 Response::Done
             }
-            RequestKind::Remove(ids) => Response::Found(self.remove_by_id(queue, ids.iter())),
+            RequestKind::Remove(ids) => Response::Found(self.remove_by_id(name, ids.iter())),
+            RequestKind::Note(lease, note) => {
+                Response::Settled(vec![self.add_note(queue, *lease, note)])
+            }
+            RequestKind::Cancel(job) => self.cancel_job(name, job, options.as_of)?,
             RequestKind::RestoreDropped { filter, max } => {
                 Response::Dropped(self.restore_dropped(existing?, **filter, *max).into())
             }

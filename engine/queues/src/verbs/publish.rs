@@ -8,6 +8,7 @@ use crate::protocol::message::Sent;
 use crate::protocol::outcome::Published;
 use crate::protocol::transaction::PutView;
 use crate::state::State;
+use crate::state::meta::Class;
 use crate::store::extension::{CopyOf, Pending, Sharing, Urgency};
 use crate::store::message::{DeadLetter, QueueId, Slot};
 use alloc::boxed::Box;
@@ -141,6 +142,9 @@ impl State {
         let due = original
             .due
             .unwrap_or_else(|| self.now.after_millis(self.queues[queue].meta.copy_delay_millis()));
+        if self.queues[queue].meta.tracks_all() {
+            self.track(slot, queue, original.id);
+        }
         self.append_copy(queue, slot, due);
         Some((queue, slot))
     }
@@ -154,7 +158,7 @@ impl State {
         let own = meta.or(earlier).and_then(|it| it.keep_dropped_millis());
         let due = original.due.or(meta.map(|it| self.now.after_millis(it.copy_delay_millis())));
         let offset = self.messages.take_copy_offset(of.publication)?;
-        let (list, place) = self.take_dropped_place(name, own)?;
+        let (list, place) = self.take_dropped_place(Class::Dropped, name, own)?;
         // The copy's reference holds a tombstone, which gives it the key of its id.
         let queue =
             self.queues.find_including_deleted(name).unwrap_or_else(|| self.queues.add(name));

@@ -1,6 +1,7 @@
 //! Receives: the next messages of a queue are taken or leased. Next: `repeats` for a receive that is sent again.
 
 use crate::protocol::accounting::RemovalCause;
+use crate::protocol::job::AttemptOutcome;
 use crate::protocol::message::{Delivered, ReceiveMode};
 use crate::protocol::response::{Batch, BatchMetadata, RefusalCause};
 use crate::state::State;
@@ -48,6 +49,21 @@ impl State {
             self.remember_receive(call, position, &batch);
         }
         Ok(batch)
+    }
+
+    #[inline(never)]
+    pub(super) fn receive_as(
+        &mut self,
+        worker: &str,
+        name: &str,
+        max: u32,
+        mode: ReceiveMode,
+        call: Option<(ScopedKeyHash, Position)>,
+    ) -> Result<Batch, RefusalCause> {
+        self.worker = Some(worker.into());
+        let batch = self.receive(name, max, mode, true, call);
+        self.worker = None;
+        batch
     }
 
     #[inline]
@@ -100,6 +116,12 @@ impl State {
         } else {
             0
         };
+        if self.is_job_at_home(slot) {
+            self.begin_attempt(slot);
+            if token == LeaseToken::ZERO {
+                return self.take_job(slot);
+            }
+        }
         if token == LeaseToken::ZERO {
             let (mut message, position) = self.remove_hidden(slot, RemovalCause::Acknowledged);
             message.count_attempt();
@@ -123,6 +145,15 @@ impl State {
         self.messages.set_lapsed_lease(slot, LeaseToken::ZERO);
         self.start_lease_or_delay(LeaseOrDelay { position, until, token, slot });
         delivered
+    }
+
+    #[inline(never)]
+    fn take_job(&mut self, slot: Slot) -> Delivered {
+        self.messages[slot].count_attempt();
+        let (position, len) = (self.messages.position(slot), self.messages[slot].len);
+        let attempt = self.messages.deliveries(slot);
+        self.end_attempt(slot, AttemptOutcome::Completed, None);
+        Delivered { position, len, attempt }
     }
 
     /// Delivers the same leased messages to a retried receive, and renews their leases until `until`.

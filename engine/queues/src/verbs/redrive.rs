@@ -167,7 +167,11 @@ impl State {
             .and_then(|letter| letter.source());
         let letter =
             DeadLetter::new(self.place_next, 0, self.now, sent_to).with_source_queue(source);
+        let is_dead_letter = failure.is_some();
         self.move_hidden_message(slot, to, letter, failure, RemovalCause::Redriven);
+        if !is_dead_letter {
+            self.adopt_job(slot);
+        }
     }
 
     /// Records that a redrive skips a message, because its `source` queue was deleted or is too small, or it has none.

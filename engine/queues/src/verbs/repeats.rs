@@ -39,6 +39,9 @@ impl State {
             }
             RequestKind::Send { .. }
             | RequestKind::Receive { .. }
+            | RequestKind::ReceiveAs { .. }
+            | RequestKind::Note(..)
+            | RequestKind::Cancel(_)
             | RequestKind::Settle { .. }
             | RequestKind::Remove(_)
             | RequestKind::RemoveAt { .. }
@@ -66,7 +69,7 @@ impl State {
             Response::Redrive(redrive) => redrive.id,
             Response::Dropped(progress) => progress.count,
             Response::Settled(all) if !all.contains(&Settled::Done) => return,
-            Response::Settled(_) | Response::Done => 0,
+            Response::Settled(_) | Response::Cancelled(..) | Response::Done => 0,
             Response::SentOne(_)
             | Response::Sent(_)
             | Response::Received(_)
@@ -99,7 +102,7 @@ impl State {
         }
     }
 
-    /// The leases of an earlier attempt of this receive, if all are still valid and the queue is not paused.
+    /// The leases of an earlier attempt of this receive, if all are still valid, none is cancelled, and the queue is not paused.
     pub(super) fn leases_of_earlier_attempt(
         &self,
         key: ScopedKeyHash,
@@ -108,7 +111,8 @@ impl State {
         let record = self.calls.receives.find(key, self.now)?;
         let is_paused = self.queues[queue].meta.is_paused();
         let is_held = |hold: &LeaseOrDelay| {
-            let is_here = self.is_in_queue(hold.slot, Some(queue));
+            let is_here =
+                self.is_in_queue(hold.slot, Some(queue)) && !self.is_cancelling(hold.slot);
             hold.token == record.token && hold.until > self.now && is_here && !is_paused
         };
         record.positions.iter().map(|it| self.leases.find(*it).copied().filter(is_held)).collect()

@@ -41,6 +41,8 @@ pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
             return check_send(user, each);
         }
         RequestKind::Receive { .. }
+        | RequestKind::ReceiveAs { .. }
+        | RequestKind::Note(..)
         | RequestKind::Settle { .. }
         | RequestKind::Fail { .. }
         | RequestKind::Touch => {
@@ -52,9 +54,18 @@ pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
             }
             None
         }
+        // Who may add a job and read it may take it back.
+        RequestKind::Cancel(_)
+            if [Right::Send, Right::Browse]
+                .iter()
+                .all(|it| user.check(*it, request.queue).is_ok()) =>
+        {
+            return Ok(());
+        }
         _ if noop::is_noop(&request) => return Ok(()),
         RequestKind::Remove(_)
         | RequestKind::RemoveAt { .. }
+        | RequestKind::Cancel(_)
         | RequestKind::Purge
         | RequestKind::RestoreDropped { .. }
         | RequestKind::DiscardDropped(_)
@@ -102,6 +113,7 @@ fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {
         | Inquiry::Schedules { .. }
         | Inquiry::Schedule { .. }
         | Inquiry::Order { .. }
+        | Inquiry::CompletedJobs { .. }
             if user.check_observe().is_ok() =>
         {
             return Ok(());
@@ -109,6 +121,7 @@ fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {
         Inquiry::Describe { queue }
         | Inquiry::DescribeInDetail { queue }
         | Inquiry::Order { queue }
+        | Inquiry::CompletedJobs { queue }
         | Inquiry::Flow(Target::Queue(queue)) => {
             (queue, Right::Browse, &[Right::Send, Right::Receive, Right::Manage][..])
         }
@@ -122,9 +135,13 @@ fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {
         Inquiry::Schedules { queue: Some(queue), .. } | Inquiry::Schedule { queue, .. } => {
             (queue, Right::Browse, &[Right::Manage][..])
         }
-        Inquiry::Dropped { queue, .. } => (queue, Right::Browse, &[][..]),
+        Inquiry::Dropped { queue, .. }
+        | Inquiry::Job { queue, .. }
+        | Inquiry::Jobs { queue, .. } => (queue, Right::Browse, &[][..]),
+        Inquiry::Cancellations { queue, .. } => (queue, Right::Receive, &[][..]),
         Inquiry::Losses
         | Inquiry::Overdue
+        | Inquiry::EvictedJobs
         | Inquiry::DroppedStatus
         | Inquiry::Definitions
         | Inquiry::DefinedParts(_)
@@ -159,8 +176,9 @@ mod tests {
     use super::*;
     use crate::tests::encoded;
     use crate::{
-        Action, CallId, CallOptions, Command, Message, Operation, QueueSettings, Queues,
-        ReceiveMode, Retention, ScheduleAction, ScheduleSettings, order_by_sent_at, tests,
+        Action, CallId, CallOptions, Command, JobNote, JobRef, LeaseRef, Message, Operation,
+        QueueSettings, Queues, ReceiveMode, Retention, ScheduleAction, ScheduleSettings,
+        order_by_sent_at, tests,
     };
     use alloc::string::String;
     use alloc::vec;
@@ -293,6 +311,39 @@ mod tests {
             let failures = Inquiry::Failures { queue: queue.into(), ids: Vec::new() };
             assert_eq!(may(failures), is_own && matches!(right, Right::Receive | Right::Browse));
         }
+    }
+
+    #[test]
+    fn a_record_is_as_secret_as_a_body_and_a_producer_that_reads_may_cancel() {
+        let (queue, job) = (String::from("a"), JobRef::key("k"));
+        let lease = LeaseRef { position: Default::default(), token: Default::default() };
+        let may_act = |user: &User, action| {
+            let mut bytes = Vec::new();
+            Operation::new("a", action).encode_into(&mut bytes);
+            check_command(user, &bytes).is_ok()
+        };
+        for right in RIGHTS {
+            let user = user_with(right);
+            let may_ask = |inquiry: Inquiry| check_query(&user, &inquiry.encode()).is_ok();
+            let reads = [
+                may_ask(Inquiry::Job { queue: queue.clone(), job: job.clone() }),
+                may_ask(Inquiry::Jobs { queue: queue.clone(), state: None, before: None, max: 1 }),
+            ];
+            assert_eq!(reads, [right == Right::Browse; 2]);
+            let works = [
+                may_ask(Inquiry::Cancellations { queue: queue.clone(), after: Default::default() }),
+                may_act(&user, Action::Note(lease, JobNote::Progress("1".into()))),
+                may_act(
+                    &user,
+                    Action::ReceiveAs { max: 1, mode: ReceiveMode::Take, worker: "w".into() },
+                ),
+            ];
+            assert_eq!(works, [right == Right::Receive; 3]);
+            assert_eq!(may_act(&user, Action::Cancel(job.clone())), right == Right::Manage);
+        }
+        let mut producer = user_with(Right::Send);
+        producer.rights.browse = vec!["a".into()];
+        assert!(may_act(&producer, Action::Cancel(job)));
     }
 
     #[test]

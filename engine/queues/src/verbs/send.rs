@@ -138,9 +138,16 @@ impl State {
         queue: QueueId,
         sending: &MessageWithOptions<'_>,
     ) -> Accepted {
-        self.store_unless_key_is_known(queue, sending, |state| {
+        let accepted = self.store_unless_key_is_known(queue, sending, |state| {
             state.store_unless_duplicate(context, sending.sent, Some(&sending.options), false)
-        })
+        });
+        if let Some(key) = sending.key()
+            && !accepted.sent.duplicate
+            && (sending.options.track || self.queues[queue].meta.tracks_all())
+        {
+            self.add_key_to_job(queue, (accepted.id, accepted.sent.receipt.position), key);
+        }
+        accepted
     }
 
     /// Calls `store` unless the message's deduplication key is in use in this queue or topic.
@@ -238,6 +245,9 @@ impl State {
         }
         if let Some(SendOptions { priority, ttl_millis, .. }) = options {
             self.messages.set_urgency(slot, Urgency::new(*priority, *ttl_millis, self.now));
+        }
+        if options.is_some_and(|it| it.track) || self.queues[queue].meta.tracks_all() {
+            self.track(slot, queue, sent.id());
         }
         if let delay_millis @ 1.. = self.delay_of_send(queue, options) {
             self.append_delayed(queue, slot, sent.len, self.delay_end(delay_millis, options));

@@ -7,6 +7,7 @@
 
 use crate::protocol::accounting::RemovalCause;
 use crate::protocol::failure::{FailureCause, truncate_reason};
+use crate::protocol::job::AttemptOutcome;
 use crate::protocol::message::LeaseRef;
 use crate::protocol::operation::Settlement;
 use crate::protocol::outcome::Settled;
@@ -71,6 +72,9 @@ impl State {
         for (lease, settlement) in all() {
             let hold = match counts_late {
                 true => self.end_current_or_lapsed_lease(queue, lease, settlement),
+                false if settlement.is_extension() && self.is_lease_cancelled(lease) => {
+                    Err(Settled::Expired)
+                }
                 false => self.end_lease(queue, lease).ok_or(Settled::Expired),
             };
             results.push(match hold {
@@ -113,6 +117,9 @@ impl State {
             let queue = self.messages[hold.slot].queue;
             self.queues.touch_by_receiver(queue, self.now);
         }
+        if self.is_job_at_home(hold.slot) && self.settle_job(hold.slot, settlement, reason) {
+            return Settled::Done;
+        }
         let nacked = || FailureCause::Nacked { reason: reason.cloned() };
         match settlement {
             Settlement::Acknowledge | Settlement::Remove => {
@@ -131,6 +138,10 @@ impl State {
             Settlement::Defer { delay_millis } => self.defer(hold, delay_millis),
         }
         Settled::Done
+    }
+
+    fn is_lease_cancelled(&self, lease: LeaseRef) -> bool {
+        self.leases.find(lease.position).is_some_and(|it| self.is_cancelling(it.slot))
     }
 
     /// Ends a lease if it is current, unexpired and in `queue`.
@@ -169,6 +180,9 @@ impl State {
         let (slot, last) = self.find_last_lease(queue, lease.position)?;
         let is_grouped = self.queues[self.messages[slot].queue].groups.is_some();
         let token = match settlement {
+            _ if settlement.is_extension() && self.is_cancelling(slot) => {
+                return Err(Settled::Expired);
+            }
             Settlement::Remove | Settlement::Hide { .. } if !is_grouped => last,
             Settlement::Return | Settlement::Defer { .. } if self.messages.extras(slot).is_seen => {
                 return Err(Settled::Expired);
@@ -277,7 +291,13 @@ impl State {
         let is_leapt = self.timeline.leap().is_some_and(|leap| hold.until <= leap.to);
         let queue = &mut self.queues[self.messages[hold.slot].queue];
         queue.history.expired_leases_total += u64::from(!self.legacy.deliveries_are_uncounted());
-        if is_leapt && queue.dead_letter.is_none() {
+        let would_drop = queue.dead_letter.is_none();
+        if self.is_job_at_home(hold.slot)
+            && self.end_attempt(hold.slot, AttemptOutcome::LeaseExpired, None)
+        {
+            return;
+        }
+        if is_leapt && would_drop {
             self.record_lapsed_lease(hold);
             self.make_available(hold.slot);
         } else {
@@ -292,18 +312,20 @@ impl State {
         }
     }
 
-    /// Removes messages by id, whatever their state. Returns, for each id, whether a message was found.
+    /// Removes messages by id, whatever their state, or else completed jobs. Returns, for each id, whether one was found.
     pub(super) fn remove_by_id(
         &mut self,
-        queue: Option<QueueId>,
+        name: &str,
         ids: impl Iterator<Item = MessageId>,
     ) -> Vec<bool> {
+        let queue = self.queues.find(name);
         let remove = |id| {
             self.messages.work.charge_with_limit(1, 1);
             queue
                 .and_then(|queue| self.find_by_id(queue, id))
                 .map(|slot| self.remove(slot, RemovalCause::Deleted))
                 .is_some()
+                || self.erase_job_by_id(name, id)
         };
         ids.map(remove).collect()
     }

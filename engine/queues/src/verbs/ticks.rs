@@ -62,7 +62,7 @@ impl State {
     }
 
     fn send_operation(&self, schedule: &Schedule, tick: Hlc, now: Hlc) -> Operation {
-        let ScheduleSettings { body, mut headers, group, priority, ttl_millis, .. } =
+        let ScheduleSettings { body, mut headers, group, priority, ttl_millis, track, .. } =
             (*schedule.settings).clone();
         let (queue, name) = &schedule.key;
         headers.extend([
@@ -90,6 +90,7 @@ impl State {
             priority,
             ttl_millis,
             deliver_at_millis,
+            track,
             ..SendOptions::default()
         };
         Operation::new(&**queue, Action::Send(vec![(message, options)]))

@@ -28,7 +28,7 @@ impl State {
         context: CommandContext,
         transaction: &TransactionView<'_>,
     ) -> Result<Outcome, RefusalCause> {
-        let TransactionView { settle, put, once } = transaction;
+        let TransactionView { settle, put, once, results } = transaction;
         let steps = (settle.len() + put.len()) as u64;
         self.messages.work.charge_with_limit(steps, steps);
         if !self.free_purged_before_publish(put) {
@@ -78,8 +78,14 @@ impl State {
         self.entry_work += work;
         let position = Position { index: context.index, offset: context.offset };
         self.place_next = position;
-        for &(queue, lease, settlement) in settle {
-            self.settle_checked(self.queues.find(queue), lease, settlement);
+        let mut results = results.iter().peekable();
+        for (at, &(name, lease, settlement)) in settle.iter().enumerate() {
+            let queue = self.queues.find(name);
+            self.settle_checked(queue, lease, settlement);
+            if let Some((_, result)) = results.next_if(|it| it.0 as usize == at) {
+                let job = (queue.expect("it had a lease"), settled[at]);
+                self.store_result(context, job, &result.sending.sent);
+            }
         }
         let published =
             put.iter().zip(&routes).map(|(put, routing)| self.put(context, put, routing)).collect();

@@ -138,6 +138,7 @@ impl State {
     ) {
         self.count_removals(self.messages[slot].queue, removal, 1);
         self.leave_indexes(slot);
+        self.messages.wake_watchers_of_job(slot);
         self.messages.reset_for_move(slot);
         self.messages.set_pending(slot, None);
         let message = self.messages[slot].clone();

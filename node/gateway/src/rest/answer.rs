@@ -109,6 +109,7 @@ impl From<QueueError> for Rejection {
                 | Refusal::NoRedrive
                 | Refusal::NoTopic
                 | Refusal::NoSchedule
+                | Refusal::NoJob
                 | Refusal::NoSubscription => StatusCode::NOT_FOUND,
                 Refusal::TooMuchWork { .. } => StatusCode::PAYLOAD_TOO_LARGE,
                 Refusal::Busy | Refusal::NeedsChoice => StatusCode::SERVICE_UNAVAILABLE,

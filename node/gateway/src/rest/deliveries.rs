@@ -1,10 +1,10 @@
-//! The routes for receiving messages and settling them: ack, nack, reject and extend.
+//! The routes for receiving messages and settling them: ack, complete, nack, reject and extend.
 
 use super::answer::{Answer, bad_request, message, ok, with_status};
 use super::call::Call;
-use super::details;
 use super::json::{self, BoundedList};
 use super::parameters::Parameters;
+use super::{details, headers};
 use crate::exchange::{Rejection, error_json};
 use crate::poll;
 use crate::receive::{self, Receive};
@@ -23,14 +23,19 @@ struct Handles {
     handles: Option<BoundedList<String, MESSAGES_PER_RECEIVE_MAX>>,
 }
 
-pub(super) async fn receive(call: Call<'_>) -> Answer {
-    let max = call.parameters.number("max", 1..=MESSAGES_PER_RECEIVE_MAX as u32)?.unwrap_or(1);
+pub(super) fn long_poll_wait(call: &Call<'_>) -> Result<Duration, Rejection> {
     let wait = Duration::from_millis(call.parameters.millis("wait")?.unwrap_or_default());
     if wait > LONG_POLL_WAIT_MAX {
         return Err(bad_request(format!(
             "wait: {wait:?} is more than {LONG_POLL_WAIT_MAX:?}; poll in a loop"
         )));
     }
+    Ok(wait)
+}
+
+pub(super) async fn receive(call: Call<'_>) -> Answer {
+    let max = call.parameters.number("max", 1..=MESSAGES_PER_RECEIVE_MAX as u32)?.unwrap_or(1);
+    let wait = long_poll_wait(&call)?;
     let with_details = call.parameters.flag("details")?;
     let is_take = call.parameters.flag("take")?;
     let millis = match (is_take, call.parameters.millis("lease")?) {
@@ -44,8 +49,8 @@ pub(super) async fn receive(call: Call<'_>) -> Answer {
         (true, Some(_)) => return Err(bad_request("give `take` or `lease`, not both")),
     };
     let mode = ReceiveMode::Lease { millis };
-    let receive =
-        Receive { queue: call.queue.name(), precondition: Precondition::None, max, mode, id: None };
+    let (queue, worker) = (call.queue.name(), call.parameters.text("worker").unwrap_or_default());
+    let receive = Receive { queue, precondition: Precondition::None, max, mode, id: None, worker };
     let (received, mut leases) = poll::receive(call.caller, receive, wait).await?;
     let details = details::of_received(&call, &received, with_details).await?;
     let mut settled = Vec::new();
@@ -91,6 +96,18 @@ pub(super) async fn ack(call: Call<'_>) -> Answer {
     settle(&call, Settlement::Acknowledge).await
 }
 
+/// The body is the result.
+pub(super) async fn complete(call: Call<'_>) -> Answer {
+    let [handle] = parse_delivery_handles(&call.parameters, b"")?[..] else {
+        return Err(bad_request("a result belongs to one delivery; give one handle"));
+    };
+    let result = call.parse(|body| match headers::content_encoding(call.request) {
+        Some(_) => Err(bad_request("")),
+        None => Ok(body.to_vec()),
+    })?;
+    results(&[call.queue.complete(handle, result).await?], &[])
+}
+
 pub(super) async fn nack(call: Call<'_>) -> Answer {
     let delay_millis = call.parameters.millis("delay")?.unwrap_or_default();
     settle(&call, Settlement::Release { delay_millis }).await
@@ -132,12 +149,23 @@ pub(super) fn parse_delivery_handles(
 
 async fn settle(call: &Call<'_>, settlement: Settlement) -> Answer {
     let handles = call.parse(|body| parse_delivery_handles(&call.parameters, body))?;
-    let deliveries = Vec::from_iter(handles.into_iter().map(|handle| (handle, settlement)));
+    if let Some(text) = call.parameters.text("progress") {
+        let [handle] = handles[..] else {
+            return Err(bad_request("`progress` belongs to one delivery; give one handle"));
+        };
+        call.queue.report_progress(handle, text).await?;
+    }
+    let deliveries = Vec::from_iter(handles.iter().map(|handle| (*handle, settlement)));
     let reason = call.parameters.text("reason").unwrap_or_default();
-    results(&call.queue.settle(&deliveries).reason(reason).await?)
+    let settled = call.queue.settle(&deliveries).reason(reason).await?;
+    let mut cancelled = Vec::new();
+    if matches!(settlement, Settlement::Extend { .. }) && settled.contains(&Settled::Expired) {
+        cancelled = call.queue.cancelled_among(&handles).await.unwrap_or_default();
+    }
+    results(&settled, &cancelled)
 }
 
-fn results(settled: &[Settled]) -> Answer {
+fn results(settled: &[Settled], cancelled: &[Handle]) -> Answer {
     let results = Value::from_iter(settled.iter().map(|settled| match settled {
         Settled::Done => "done",
         Settled::Expired => "expired",
@@ -155,5 +183,10 @@ fn results(settled: &[Settled]) -> Answer {
         &error,
     );
     value["results"] = results;
+    if !cancelled.is_empty() {
+        value["error"] =
+            format!("{} of {all} jobs were cancelled; stop and nack them", cancelled.len()).into();
+        value["cancelled"] = cancelled.iter().map(Handle::to_string).collect();
+    }
     Ok(with_status(StatusCode::CONFLICT, &value))
 }

@@ -12,6 +12,7 @@ mod details;
 mod dropped;
 pub(crate) mod fuzzing;
 mod headers;
+mod jobs;
 mod json;
 mod parameters;
 mod queues;
@@ -50,13 +51,17 @@ type Route = (&'static str, &'static str, &'static [&'static str], Body, Handler
 
 #[rustfmt::skip] // A table: a route a line.
 const ROUTES: &[Route] = &[
-    ("POST", "/queues/{queue}/messages", &["id", "from", "header", "delay", "at", "group", "key", "key_window", "priority", "ttl"], Body::Message, |it| Box::pin(send::send_one(it))),
+    ("POST", "/queues/{queue}/messages", &["id", "from", "header", "delay", "at", "group", "key", "key_window", "priority", "ttl", "track"], Body::Message, |it| Box::pin(send::send_one(it))),
     ("POST", "/queues/{queue}/batch", &[], Body::Batch, |it| Box::pin(send::batch(it))),
-    ("POST", "/queues/{queue}/receive", &["max", "wait", "lease", "take", "details"], Body::None, |it| Box::pin(deliveries::receive(it))),
+    ("POST", "/queues/{queue}/receive", &["max", "wait", "lease", "take", "details", "worker"], Body::None, |it| Box::pin(deliveries::receive(it))),
     ("POST", "/queues/{queue}/ack", &["handle"], Body::Handles, |it| Box::pin(deliveries::ack(it))),
     ("POST", "/queues/{queue}/nack", &["handle", "delay", "reason"], Body::Handles, |it| Box::pin(deliveries::nack(it))),
     ("POST", "/queues/{queue}/reject", &["handle", "reason"], Body::Handles, |it| Box::pin(deliveries::reject(it))),
-    ("POST", "/queues/{queue}/extend", &["handle", "lease"], Body::Handles, |it| Box::pin(deliveries::extend(it))),
+    ("POST", "/queues/{queue}/extend", &["handle", "lease", "progress"], Body::Handles, |it| Box::pin(deliveries::extend(it))),
+    ("POST", "/queues/{queue}/complete", &["handle"], Body::Message, |it| Box::pin(deliveries::complete(it))),
+    ("GET", "/queues/{queue}/jobs", &["state", "after", "max", "body_max"], Body::None, |it| Box::pin(jobs::list(it))),
+    ("GET", "/queues/{queue}/jobs/{id}", &["by", "task", "wait", "body_max"], Body::None, |it| Box::pin(jobs::get(it))),
+    ("POST", "/queues/{queue}/jobs/{id}/cancel", &["by", "task"], Body::None, |it| Box::pin(jobs::cancel(it))),
     ("GET", "/queues/{queue}/messages", &["after", "max", "body_max", "stale"], Body::None, |it| Box::pin(browse::page(it))),
     ("GET", "/queues/{queue}/search", &["text", "after", "max", "body_max", "stale"], Body::None, |it| Box::pin(search::search(it))),
     ("GET", "/queues/{queue}/receivers", &[], Body::None, |it| Box::pin(receivers::list(it))),

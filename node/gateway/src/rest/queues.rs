@@ -4,9 +4,12 @@ use super::answer::{Answer, bad_request, ok, with_status, with_warnings};
 use super::call::Call;
 use super::settings::{add_order, apply, with_settings};
 use crate::exchange::{Rejection, header};
+use crate::job_forms::completed_json;
 use crate::topic_forms::flow_json;
 use crate::{fence, warnings};
-use client::{ErrorKind, Order, Precondition, Queue, QueueSettings, Redrive, RedriveState};
+use client::{
+    ErrorKind, Order, Precondition, Queue, QueueError, QueueSettings, Redrive, RedriveState,
+};
 use hyper::StatusCode;
 use hyper::header::IF_NONE_MATCH;
 use queues::{ORDERED_NAME_BYTES_MAX, QueueInfo};
@@ -45,14 +48,19 @@ pub(super) async fn create(call: Call<'_>) -> Answer {
 }
 
 pub(super) async fn describe(call: Call<'_>) -> Answer {
-    let (description, flow, order) =
-        tokio::join!(biased; call.queue.describe(), call.queue.flow(), call.queue.order());
+    let queue = &call.queue;
+    let (description, flow, order, completed) =
+        tokio::join!(biased; queue.describe(), queue.flow(), queue.order(), queue.completed_jobs());
     let description = description?;
     let mut value = with_settings(counters(&description.info), &description.settings);
     value["created_at_millis"] = call.caller.utc_millis(description.created).into();
     value["modified_at_millis"] = call.caller.utc_millis(description.modified).into();
     value["state_bytes"] = description.state_bytes.into();
     value["flow"] = flow_json(&flow?);
+    value["completed_jobs"] = match completed {
+        Err(QueueError::TooOld) => Value::Null,
+        other => completed_json(&other?),
+    };
     add_order(&mut value, order?);
     value["redrives"] =
         description.redrives.iter().map(|it| redrive_progress_json(&call, it)).collect();

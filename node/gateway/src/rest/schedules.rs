@@ -26,6 +26,7 @@ struct ScheduleInput {
     group: Option<String>,
     priority: Option<JsonInteger<u8>>,
     ttl: Option<DurationText>,
+    track: Option<bool>,
 }
 
 fn parse(body: &[u8]) -> Result<ScheduleSettings, Rejection> {
@@ -40,6 +41,7 @@ fn parse(body: &[u8]) -> Result<ScheduleSettings, Rejection> {
         headers.map_err(|count| bad_request(format!("{count} headers; give at most 29")))?;
     (it.group, it.priority) = (input.group, input.priority.map_or(0, |it| it.0));
     it.ttl_millis = parse_duration_millis("ttl", input.ttl.as_deref())?;
+    it.track = input.track.unwrap_or_default();
     Ok(it)
 }
 

@@ -49,6 +49,7 @@ pub(super) struct MessageInput {
     group: Option<String>,
     key: Option<String>,
     key_window: Option<DurationText>,
+    track: Option<bool>,
 }
 
 impl MessageInput {
@@ -77,7 +78,7 @@ impl MessageInput {
         let at = self.at.as_deref().map(parse_date).transpose().map_err(bad_request)?;
         // A date in the past overrides the queue's own delay, which a delay of zero would not.
         options.deliver_at_millis = at.or(delay.filter(|it| *it == 0));
-        options.group = self.group;
+        (options.group, options.track) = (self.group, self.track.unwrap_or_default());
         options.key = self.key.map(|key| (key, window.unwrap_or(DEDUP_WINDOW_MILLIS_DEFAULT)));
         let id = self.id.as_deref().map(message_id).transpose()?;
         let headers =
@@ -126,6 +127,7 @@ async fn put_one(
         key_window: text("key_window").map(DurationText),
         priority: call.parameters.number("priority", 0..=255)?.map(|it| JsonInteger(it as u8)),
         ttl: text("ttl").map(DurationText),
+        track: Some(call.parameters.flag("track")?),
         ..MessageInput::default()
     };
     let (mut message, options) = draft.parse()?;

@@ -28,17 +28,21 @@ struct SettlementInput {
     action: Option<String>,
     delay: Option<DurationText>,
     lease: Option<DurationText>,
+    result: Option<String>,
 }
+
+/// A settlement, with the result of its job.
+type Step = (String, Handle, Settlement, Option<String>);
 
 /// A transaction without its messages.
 struct Steps {
-    settle: Vec<(String, Handle, Settlement)>,
+    settle: Vec<Step>,
     /// Where each message goes.
     targets: Vec<Target>,
 }
 
 impl SettlementInput {
-    fn parse(self) -> Result<(String, Handle, Settlement), Rejection> {
+    fn parse(self) -> Result<Step, Rejection> {
         let delay = parse_duration_millis("delay", self.delay.as_deref())?;
         let lease = parse_duration_millis("lease", self.lease.as_deref())?;
         let settlement = match (self.action.as_deref().unwrap_or("ack"), delay, lease) {
@@ -56,7 +60,10 @@ impl SettlementInput {
         };
         let handle =
             self.handle.parse::<Handle>().map_err(|error| bad_request(error.to_string()))?;
-        Ok((self.queue, handle, settlement))
+        if self.result.is_some() && settlement != Settlement::Acknowledge {
+            return Err(bad_request("only the action `ack` takes a `result`"));
+        }
+        Ok((self.queue, handle, settlement, self.result))
     }
 }
 
@@ -96,8 +103,11 @@ fn parse(body: &[u8]) -> Result<(Steps, Messages), Rejection> {
 pub(super) async fn commit(call: Call<'_>) -> Answer {
     let (Steps { settle, targets }, messages, _room) = read_messages(&call, parse).await?;
     let mut transaction = call.caller.client.transaction();
-    for (queue, handle, settlement) in settle {
-        transaction = transaction.settle(&queue, handle, settlement);
+    for (queue, handle, settlement, result) in settle {
+        transaction = match result {
+            Some(result) => transaction.complete(&queue, handle, result),
+            None => transaction.settle(&queue, handle, settlement),
+        };
     }
     for (target, (message, options)) in targets.iter().zip(messages) {
         transaction = match target {

@@ -51,6 +51,7 @@ pub(super) async fn receive<'a>(call: &Call<'a>, queue: &Description) -> Result<
         max: input.number("MaxNumberOfMessages", 1..=10)?.unwrap_or(1),
         mode: ReceiveMode::Lease { millis: lease_millis },
         id: attempt_id.map(|id| hash_to_call_id([call.caller.name.as_bytes(), id.as_bytes()])),
+        worker: "",
     };
     let wait = Duration::from_secs(wait.into()).saturating_sub(call.began.elapsed());
     let (messages, leases) = poll::receive(call.caller, receive, wait).await?;

@@ -24,6 +24,7 @@ pub(super) enum DroppedCommand {
     /// Move dropped messages to the end of their queue
     ///
     /// It waits while the queue or the cluster is full. Each message moves once, so it is safe to interrupt and to repeat.
+    /// Cancelled jobs stay, unless --cause or --id names them.
     Restore(RestoreArgs),
     /// Destroy dropped messages
     Discard(DiscardArgs),
@@ -32,7 +33,7 @@ pub(super) enum DroppedCommand {
 #[derive(Args, Debug)]
 #[group(requires = "queue")]
 struct FilterArgs {
-    /// Only this cause: max_deliveries, rejected, size_limit, max_age, ttl, idle_queue or missed
+    /// Only this cause: max_deliveries, rejected, size_limit, max_age, ttl, idle_queue, missed or cancelled
     #[arg(long, value_parser = parse_cause)]
     cause: Option<DropCause>,
     /// Only those dropped at or after this time: a duration before now like 2h, or a date like 2027-01-31

@@ -44,6 +44,8 @@ pub(super) enum Failure {
     LaterStep(Box<Self>),
     /// The operation has started, but may not have completed.
     InPart(String),
+    /// An awaited job has not completed.
+    Job(String),
     /// A backup failed, or did not pass verification.
     Backup(String),
     Io(io::Error),
@@ -120,6 +122,7 @@ impl Failure {
             Self::Nothing(_) => ErrorKind::NotFound,
             Self::Usage(_) | Self::Input(_) => ErrorKind::InvalidArgument,
             Self::InPart(_) | Self::LaterStep(_) => ErrorKind::PartialFailure,
+            Self::Job(_) => ErrorKind::FailedPrecondition,
             Self::AtLine(_, failure) => failure.kind(),
             Self::Backup(_) | Self::Io(_) => ErrorKind::Io,
         }
@@ -138,7 +141,7 @@ impl Failure {
             Self::Refused(..) => 1,
             Self::Nothing(_) => EXIT_NOT_FOUND,
             Self::Usage(_) => 2,
-            Self::InPart(_) => EXIT_PARTIAL_SUCCESS,
+            Self::InPart(_) | Self::Job(_) => EXIT_PARTIAL_SUCCESS,
             Self::Items { exit_code, .. } => *exit_code,
             Self::AtLine(_, failure) | Self::LaterStep(failure) => failure.exit_code(),
             Self::Input(_) | Self::Backup(_) | Self::Io(_) => EXIT_IO_ERROR,
@@ -157,6 +160,7 @@ impl Failure {
             | Self::Nothing(what)
             | Self::Usage(what)
             | Self::InPart(what)
+            | Self::Job(what)
             | Self::Input(what)
             | Self::Backup(what) => what.clone(),
             Self::Items { what, .. } => what.clone(),
@@ -191,6 +195,7 @@ impl Failure {
             | Self::Usage(_)
             | Self::Input(_)
             | Self::InPart(_)
+            | Self::Job(_)
             | Self::Items { .. }
             | Self::Backup(_)
             | Self::Io(_) => None,

@@ -395,14 +395,19 @@ pub(super) async fn dropped_count(client: &Client, queue: &str) -> u64 {
     client.queue(queue).dropped(Default::default(), 1).await.map_or(0, |page| page.kept)
 }
 
-pub(super) fn dropped_removed(count: u64) -> Option<String> {
-    (count > 0).then(|| format!("{count} dropped message(s) were removed too"))
+/// The warnings for what a purge or deletion is about to remove besides messages.
+pub(super) async fn removed_too(client: &Client, queue: &str) -> Vec<String> {
+    let records = client.queue(queue).completed_jobs().await.map_or(0, |it| it.kept);
+    let all =
+        [(dropped_count(client, queue).await, "dropped message(s)"), (records, "completed job(s)")];
+    let some = all.into_iter().filter(|it| it.0 > 0);
+    some.map(|(count, what)| format!("{count} {what} were removed too")).collect()
 }
 
 pub(super) async fn purge(client: &Client, args: QueueArg, printer: Printer) -> Outcome {
-    let dropped = dropped_count(client, &args.queue).await;
+    let warnings = removed_too(client, &args.queue).await;
     let purged = client.queue(&args.queue).purge().await?;
-    printer.print_warnings(dropped_removed(dropped));
+    printer.print_warnings(warnings);
     if purged == 0
         && let Ok(topic) = client.topic(&args.queue).describe().await
         && topic.info.retained > 0

@@ -12,6 +12,7 @@ mod dropped;
 mod failure;
 mod input;
 mod inspect;
+mod job;
 mod map;
 mod members;
 mod metadata;
@@ -77,7 +78,7 @@ Exit codes:
   4  no node or leader responded in time; the command had no effect
   5  not found: an empty queue, an unknown id or a lost lease
   6  I/O error, or an incomplete or corrupt backup
-  7  partial success; standard error has the details";
+  7  partial success, or an awaited job has not completed; standard error has the details";
 
 /// Command-line client for a Posthaste cluster.
 #[derive(Parser, Debug)]
@@ -130,7 +131,7 @@ enum Command {
     /// Send, receive and list interactively; incoming messages are displayed as they arrive
     Shell(shell::ShellArgs),
     /// Acknowledge received messages: they are removed
-    Ack(settle::SettleArgs),
+    Ack(settle::AckArgs),
     /// Requeue received messages for redelivery
     Nack(settle::NackArgs),
     /// Fail received messages without a retry: they move to the dead-letter queue, or are dropped if there is none
@@ -148,6 +149,9 @@ enum Command {
     /// Create, show, configure, pause or delete a queue, or move its dead letters back
     #[command(subcommand)]
     Queue(queue::QueueCommand),
+    /// Show, list, await or cancel jobs, which are messages that were sent with --track
+    #[command(subcommand)]
+    Job(job::JobCommand),
     /// List, restore or discard the messages that limits, expiry or failures have dropped
     #[command(subcommand)]
     Dropped(dropped::DroppedCommand),
@@ -354,6 +358,7 @@ async fn run_with_client(
         Command::Browse(args) => inspect::browse(client, args, printer).await,
         Command::List(args) => inspect::list(client, args, printer).await,
         Command::Dropped(command) => dropped::run(client, command, printer).await,
+        Command::Job(command) => job::run(client, command, printer).await,
         Command::Queues => queues::queues(client, printer).await,
         Command::Queue(command) => queue::run(client, command, printer).await,
         Command::Subscribe(args) => subscribe::subscribe(client, args, printer).await,

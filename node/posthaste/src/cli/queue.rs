@@ -1,6 +1,6 @@
 //! `posthaste queue`: creates, shows, changes and deletes one queue. Next: `queues` for its limits.
 
-use super::inspect::{dropped_count, dropped_removed};
+use super::inspect::{dropped_count, removed_too};
 use super::output::{Printer, format_timestamp};
 use super::queues::{self, OrderName, SetArgs};
 use super::setting_flags::{CHANGE, CREATE, SettingFlags};
@@ -8,10 +8,11 @@ use super::values::{escape, parse_duration, parse_header, parse_id, parse_positi
 use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
 use client::{
-    Client, Description, ErrorKind, MessageId, Order, Overflow, Queue, QueueError, QueueSettings,
-    Redrive, RedriveState, Refusal, SubscriptionsOf, Target,
+    Client, CompletedJobs, Description, ErrorKind, MessageId, Order, Overflow, Queue, QueueError,
+    QueueSettings, Redrive, RedriveState, Refusal, SubscriptionsOf, Target,
 };
 use engine::hlc::Hlc;
+use node::cli::job_forms::completed_json;
 use node::cli::setting_table::SettingTable;
 use node::cli::topic_forms::flow_json;
 use node::cli::warnings;
@@ -159,9 +160,9 @@ pub(super) async fn run(client: &Client, command: QueueCommand, printer: Printer
         QueueCommand::Resume(QueueNameArg { queue }) => pause(client, &queue, false, printer).await,
         QueueCommand::Redrive(args) => redrive(client, args, printer).await,
         QueueCommand::Delete(QueueNameArg { queue }) => {
-            let dropped = dropped_count(client, &queue).await;
+            let warnings = removed_too(client, &queue).await;
             let count = client.queue(&queue).delete().await?;
-            printer.print_warnings(dropped_removed(dropped));
+            printer.print_warnings(warnings);
             let text = format!("deleted; messages removed: {count}");
             print_queue_result(printer, &queue, json!({"deleted": true, "removed": count}), &text)
         }
@@ -305,6 +306,13 @@ async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
             .keep_dropped_millis
             .map(|it| ("keeps", format!("dropped messages for {}", span(it)))),
     );
+    let completed = match client.queue(queue).completed_jobs().await {
+        Err(QueueError::TooOld) => None,
+        other => Some(other?),
+    };
+    value["completed_jobs"] = completed.as_ref().map(completed_json).into();
+    let shown = completed.filter(|it| it.kept > 0 || settings.keep_finished_millis.is_some());
+    rows.extend(shown.map(|it| ("records", describe_records(&it))));
     let unused = settings.unused_millis_max.map(span);
     rows.extend(unused.map(|span| ("ends", format!("when empty and unused for {span}"))));
     value["redrives"] =
@@ -313,6 +321,14 @@ async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
     add_flow_and_topics(client, queue, &mut value, &mut rows).await?;
     let lines = rows.iter().map(|(name, text)| format!("{name:<12}{}", escape(text.as_bytes())));
     Ok(printer.print_result(&value, &lines.collect::<Vec<_>>().join("\n"))?)
+}
+
+fn describe_records(it: &CompletedJobs) -> String {
+    let keep = Span::from(Duration::from_millis(it.keep_millis));
+    let mut text = format!("{} completed job(s), kept for {keep}", it.kept);
+    text.extend(it.oldest.map(|at| format!("; they reach back to {}", format_timestamp(at))));
+    text.extend((it.evicted > 0).then(|| format!("; {} were discarded early", it.evicted)));
+    text
 }
 
 /// Adds why messages left the queue, and its subscriptions if the user may see them.

@@ -72,6 +72,9 @@ pub(super) struct AddArgs {
     /// Time to live of each message, counted from its tick
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     ttl: Option<Duration>,
+    /// Make each message a job, whose record `posthaste job` shows
+    #[arg(long)]
+    track: bool,
     /// Replace the settings if the schedule exists
     #[arg(long)]
     replace: bool,
@@ -122,6 +125,7 @@ async fn add(client: &Client, args: AddArgs, printer: Printer) -> Outcome {
     it.catch_up_millis = args.catch_up.map_or(it.catch_up_millis, millis);
     (it.headers, it.group, it.priority, it.ttl_millis) =
         (args.headers, args.group, args.priority, args.ttl.map(millis));
+    it.track = args.track;
     let schedule = client.queue(args.queue).schedule(&args.name);
     match if args.replace { schedule.set(it).await } else { schedule.create(it).await } {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
@@ -170,6 +174,7 @@ fn show(it: &ScheduleInfo, printer: Printer) -> Outcome {
             .iter()
             .map(|(name, value)| ("header", escape(format!("{name}={value}").as_bytes()))),
     );
+    lines.extend(settings.track.then(|| ("track", "true".to_owned())));
     lines.push(("body", escape(&settings.body)));
     let text = Vec::from_iter(lines.iter().map(|(name, value)| format!("{name:<9} {value}")));
     Ok(printer.print_result(&schedule_json(it), &text.join("\n"))?)

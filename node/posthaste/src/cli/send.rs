@@ -33,6 +33,12 @@ const PENDING_MAX: usize = 1_024;
 pub(super) struct SendArgs {
     /// Queue to send to; created on the first send
     queue: String,
+    /// Make the message a job, whose record `posthaste job` can show, await and cancel
+    #[arg(long)]
+    track: bool,
+    /// Like --track, and then `posthaste job wait` for up to this long: print the job's result instead of a receipt
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    wait: Option<Duration>,
     #[command(flatten)]
     message: MessageArgs,
 }
@@ -93,6 +99,10 @@ struct MessageArgs {
     /// times
     #[arg(long, value_name = "QUEUE:HANDLE", value_parser = parse_delivery)]
     ack: Vec<(String, Handle)>,
+    #[arg(skip)]
+    is_tracked: bool,
+    #[arg(skip)]
+    wait_for_job: Option<Duration>,
 }
 
 fn parse_delivery(text: &str) -> Result<(String, Handle), String> {
@@ -108,7 +118,8 @@ pub(super) struct Sending {
 }
 
 impl From<SendArgs> for Sending {
-    fn from(SendArgs { queue, message }: SendArgs) -> Self {
+    fn from(SendArgs { queue, track, wait, mut message }: SendArgs) -> Self {
+        (message.is_tracked, message.wait_for_job) = (track || wait.is_some(), wait);
         Self { to: Target::Queue(queue), args: message }
     }
 }
@@ -184,6 +195,10 @@ impl MessageArgs {
                 let usage = "--ack cannot be used with `-`, which sends several messages";
                 Err(Failure::Usage(usage.to_owned()))
             }
+            (None, Some("-")) if self.wait_for_job.is_some() => {
+                let usage = "--wait cannot be used with `-`, which sends several messages";
+                Err(Failure::Usage(usage.to_owned()))
+            }
             (None, Some("-")) => Ok(SendInput::Lines),
             (None, Some(body)) => Ok(SendInput::One(body.into())),
             (None, None) if stdin.is_terminal() => {
@@ -202,7 +217,7 @@ impl MessageArgs {
     fn options(&self) -> SendOptions {
         let mut options = SendOptions::default();
         (options.priority, options.ttl_millis) = (self.priority, self.ttl.map(millis));
-        options.deliver_at_millis = self.at;
+        (options.deliver_at_millis, options.track) = (self.at, self.is_tracked);
         if let Some(delay) = self.delay {
             options = options.delayed(millis(delay));
         }
@@ -271,6 +286,14 @@ pub(super) async fn send(
                 other => other.into(),
             })
             .map_err(Failure::of_later_step)?;
+    }
+    if let Some(time) = args.wait_for_job {
+        let waited = super::job::wait(&sender.queue, id.into(), time, printer).await;
+        // Most other exit codes would claim that nothing was sent.
+        return waited.map_err(|failure| match failure {
+            Failure::Job(_) | Failure::Io(_) => failure,
+            other => Failure::InPart(format!("job {id} is sent, but: {}", other.description())),
+        });
     }
     let bounds = stamp_bounds(client).await;
     Ok(print(printer, id, None, (&sent, copies), bounds.as_ref())?)

@@ -22,6 +22,15 @@ pub(super) struct SettleArgs {
 }
 
 #[derive(Args, Debug)]
+pub(super) struct AckArgs {
+    #[command(flatten)]
+    settle: SettleArgs,
+    /// Store this result in the record of each job. Implies --late
+    #[arg(long, value_name = "TEXT")]
+    result: Option<String>,
+}
+
+#[derive(Args, Debug)]
 pub(super) struct NackArgs {
     #[command(flatten)]
     settle: SettleArgs,
@@ -54,10 +63,21 @@ pub(super) struct RejectArgs {
     reason: Option<String>,
 }
 
-pub(super) async fn ack(client: &Client, args: SettleArgs, printer: Printer) -> Outcome {
-    let held = match args.late {
-        true => args.settle_allowing_expired_leases(client, Settlement::Acknowledge).await?,
-        false => client.queue(&args.queue).ack(&args.handles).await?,
+pub(super) async fn ack(client: &Client, args: AckArgs, printer: Printer) -> Outcome {
+    let AckArgs { settle: args, result } = args;
+    let (queue, mut settled) = (client.queue(&args.queue), Vec::new());
+    let held = match (result, args.late) {
+        (Some(result), _) => {
+            for handle in &args.handles {
+                let done = queue.complete(*handle, &*result).await;
+                settled.push(done.map_err(|it| Failure::of_step(it, !settled.is_empty()))?);
+            }
+            are_done(&settled)
+        }
+        (None, true) => {
+            args.settle_allowing_expired_leases(client, Settlement::Acknowledge).await?
+        }
+        (None, false) => queue.ack(&args.handles).await?,
     };
     print_settlement(printer, "acknowledged", &args.handles, &held)
 }

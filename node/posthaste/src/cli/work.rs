@@ -32,13 +32,13 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
 const RECONNECT_PAUSE: Duration = Duration::from_secs(2);
 
 const AFTER_HELP: &str = "\
-The program's environment has POSTHASTE_QUEUE, POSTHASTE_MESSAGE_ID, POSTHASTE_ATTEMPT and POSTHASTE_HEADERS, and if the \
+The program's environment has POSTHASTE_QUEUE, POSTHASTE_MESSAGE_ID, POSTHASTE_HANDLE, POSTHASTE_ATTEMPT and POSTHASTE_HEADERS, and if the \
 message has them POSTHASTE_FROM, POSTHASTE_GROUP, POSTHASTE_TOPIC, POSTHASTE_SUBJECT, TRACEPARENT and TRACESTATE.
 
 A job lasts until the program and all other processes of its group have exited.
 
 SIGTERM, SIGINT or SIGHUP lets running programs finish; a further SIGTERM or SIGINT kills them. \
-At the end of --grace or --time-limit a \
+At the end of --grace or --time-limit, and when its job is cancelled, a \
 program gets SIGTERM, and SIGKILL two seconds later.";
 
 #[derive(Args, Debug)]
@@ -77,6 +77,9 @@ pub(super) struct WorkArgs {
     #[arg(long, value_name = "TOPIC", value_parser = parse_name::<TOPIC_NAME_BYTES_MAX>)]
     #[arg(conflicts_with = "result_queue")]
     result_topic: Option<String>,
+    /// Store the program's standard output as the result of its job; see `posthaste job wait`
+    #[arg(long, conflicts_with_all = ["result_queue", "result_topic"])]
+    store_result: bool,
     /// Exit when no program runs and no message is available
     #[arg(long)]
     until_empty: bool,
@@ -87,7 +90,10 @@ pub(super) struct WorkArgs {
 
 impl WorkArgs {
     fn options(&self) -> WorkOptions {
+        let system = rustix::system::uname();
         let mut options = WorkOptions::default()
+            .name(format!("{:.54}:{}", system.nodename().to_string_lossy(), std::process::id()))
+            .cancel_grace(2 * process::TERMINATION_TIMEOUT)
             .concurrency(self.concurrency)
             .lease(self.lease)
             .grace(self.grace.saturating_add(2 * process::TERMINATION_TIMEOUT));
@@ -125,7 +131,7 @@ pub(super) async fn work(shared: &GlobalArgs, args: WorkArgs, printer: Printer) 
         }
     };
     let target = args.result_queue.map(Target::Queue).or(args.result_topic.map(Target::Topic));
-    let results = target.map(|target| {
+    let results = (args.store_result || target.is_some()).then(|| {
         Arc::new(Results {
             client: client.clone(),
             source: args.queue.clone(),
@@ -184,7 +190,7 @@ async fn run(
         printer.print_note(&json!({"event": "stopping"}), &text);
         signals.next().await;
     };
-    let handler = |delivery| Arc::clone(program).run(delivery, results.clone());
+    let handler = |delivery| Arc::clone(program).run(queue.clone(), delivery, results.clone());
     let worked = tokio::select! {
         biased;
         worked = queue.run_jobs(options, program.stopping(), handler) => worked,
@@ -213,6 +219,9 @@ fn print_event(printer: Printer, event: &WorkEvent) {
         }
         WorkEvent::Deleted { id, attempt, .. } => {
             json!({"event": "deleted", "id": id.to_string(), "attempt": attempt})
+        }
+        WorkEvent::Cancelled { id, attempt, .. } => {
+            json!({"event": "cancelled", "id": id.to_string(), "attempt": attempt})
         }
         WorkEvent::CallFailed(error) => {
             json!({"event": "call_failed", "reason": error.to_string()})

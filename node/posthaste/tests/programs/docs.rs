@@ -34,6 +34,7 @@ fn the_commands_of_the_pages_for_operators_do_what_they_say() {
         ("operating", include_str!("../../../../docs/guide/operating.md")),
         ("queues", include_str!("../../../../docs/guide/queues.md")),
         ("dropped", include_str!("../../../../docs/guide/dropped.md")),
+        ("jobs", include_str!("../../../../docs/guide/jobs.md")),
         ("topics", include_str!("../../../../docs/guide/topics.md")),
         ("schedules", include_str!("../../../../docs/guide/schedules.md")),
         ("salvage", include_str!("../../../../docs/guide/salvage.md")),

@@ -32,6 +32,7 @@ mod https;
 mod intact_copies;
 mod interactive;
 mod interfaces;
+mod jobs;
 mod last_write;
 mod late_requests;
 mod leaps;

@@ -193,6 +193,7 @@ impl Service for QueueService {
                 Action::StartRedrive { .. } => "redrives",
                 Action::RedriveMessage { .. } | Action::RedriveAt { .. } => "redrives a message of",
                 Action::RemoveAt { .. } => "deletes a message of",
+                Action::Cancel(_) => "cancels a job of",
                 Action::CancelRedrive { .. } => "cancels the redrive of",
                 Action::RestoreDropped { .. } => "restores dropped messages of",
                 Action::DiscardDropped(_) => "discards dropped messages of",

@@ -17,6 +17,8 @@ mod dropped;
 mod expiry;
 mod failures;
 mod id_ranges;
+mod job;
+mod jobs;
 mod journal;
 mod leaps;
 mod lifecycle;
@@ -128,6 +130,8 @@ pub struct QueueModel {
     oversized: Vec<(QueueNumber, Position)>,
     pools: pools::CapacityPools,
     leaps: leaps::LogTimeJumps,
+    /// The name that the consumer has given, during its receive.
+    worker: Option<std::sync::Arc<str>>,
     pub(crate) pairs: FeaturePairs,
     /// The changes to messages since the last `take_journal`; `None` until its first call.
     journal: Option<Vec<(Position, MessageChange)>>,
@@ -167,6 +171,7 @@ impl QueueModel {
             oversized: Vec::new(),
             pools: pools::CapacityPools::default(),
             leaps: leaps::LogTimeJumps::default(),
+            worker: None,
             pairs: FeaturePairs::default(),
             journal: None,
             journal_len_after_command: 0,
@@ -190,6 +195,7 @@ impl QueueModel {
             }
             let would_drop = self.queues[queue].settings.retention.dead_letter.is_none();
             match holder {
+                HoldState::Receiver { .. } if self.end_attempt(queue, position, None, None) => {}
                 HoldState::Receiver { token, .. }
                     if would_drop && self.leaps.is_lease_ended_by_time_jump(until) =>
                 {
@@ -521,8 +527,7 @@ impl QueueModel {
             Request::Transaction(it)
                 if !self.has_contract()
                     && it.settle.iter().any(|it| it.2 == Settlement::Reject)
-                    || !self.has_safe_defaults()
-                        && it.settle.iter().any(|it| matches!(it.2, Settlement::Defer { .. }))
+                    || !self.has_safe_defaults() && transactions::needs_level_11(it)
                     || !self.keeps_dropped()
                         && it
                             .put

@@ -1,13 +1,15 @@
 //! The way from an application to a cluster.
 
+use super::job_checker::State;
 use crate::history::request;
 use crate::trace::format;
 use engine::hlc::Hlc;
 use engine::timekeeping::Timeline;
 use queues as queue;
 use queues::{
-    Action, DroppedFilter, DroppedStatus, Inquiry, LeaseRef, Message, QueueFlow, QueueInfo,
-    Refusal, RemovalCause, Target, TopicAction, TopicInquiry, TopicOperation, Transaction,
+    Action, DroppedFilter, DroppedStatus, Inquiry, JobInfo, JobRef, LeaseRef, Message, QueueFlow,
+    QueueInfo, Refusal, RemovalCause, Target, TopicAction, TopicInquiry, TopicOperation,
+    Transaction,
 };
 use std::fmt;
 use std::pin::Pin;
@@ -50,6 +52,14 @@ pub(crate) enum Request {
     Dropped(&'static str, DroppedFilter),
     /// How many dropped messages the cluster has discarded by itself.
     Discards,
+    /// The record of a job. A broker may answer before the job is finished or the wait has passed.
+    Job {
+        queue: &'static str,
+        job: JobRef,
+        wait_ms: u64,
+    },
+    /// How many completed jobs the cluster has evicted.
+    EvictedJobs,
     /// The first messages of a queue.
     Browse(&'static str),
     /// How many ticks a schedule has sent or skipped.
@@ -77,6 +87,7 @@ pub(crate) enum Answer {
     /// Items with their padding, and the filter for the next page.
     Dropped(Vec<(u64, u64)>, Option<DroppedFilter>),
     Listed(Vec<Listed>),
+    Job(State),
     Timeline(Box<Timeline>),
     Counts {
         entered: u64,
@@ -120,6 +131,8 @@ impl Request {
                 Read(Inquiry::Dropped { queue: name.into(), filter: filter.into(), max: 100 })
             }
             Self::Discards => Read(Inquiry::DroppedStatus),
+            Self::Job { queue, job, .. } => Read(Inquiry::Job { queue: queue.into(), job }),
+            Self::EvictedJobs => Read(Inquiry::EvictedJobs),
             Self::Count(name) => Read(Inquiry::Describe { queue: name.into() }),
             Self::Flow(name) => Read(Inquiry::Flow(Target::Queue(name.into()))),
             Self::Replaying(name) => {
@@ -168,6 +181,7 @@ impl fmt::Display for Answer {
                 write!(f, "dropped items {:?}", Vec::from_iter(all.iter().map(|it| it.0)))
             }
             Self::Listed(all) => write!(f, "{} messages", all.len()),
+            Self::Job(state) => write!(f, "the job is {state:?}"),
             Self::Timeline(it) => write!(f, "set back by {} ms", it.ahead_millis()),
             Self::Counts { held, delayed, .. } => {
                 write!(f, "{held} messages, {delayed} of them delayed")
@@ -194,6 +208,24 @@ impl Answer {
     ) -> Self {
         let padding = |it: &Message| (it.body.len() - it.body.trim_ascii_end().len()) as u64;
         Self::Dropped(all.into_iter().map(|it| (item_of(&it), padding(&it))).collect(), rest)
+    }
+
+    /// `result` is `None` if the answer does not tell it.
+    pub(crate) fn of_job(state: &str, result: Option<Option<&[u8]>>) -> Self {
+        let number = |it| String::from_utf8_lossy(it).parse().expect("every result is a number");
+        Self::Job(match state {
+            "running" => State::Running,
+            "completed" => {
+                result.map_or(State::CompletedSomehow, |it| State::Completed(it.map(number)))
+            }
+            "failed" => State::Failed,
+            "cancelled" => State::Cancelled,
+            _ => State::Queued,
+        })
+    }
+
+    pub(crate) fn of_record(it: &JobInfo, result: Option<&[u8]>) -> Self {
+        Self::of_job(it.state.name(), it.result_omitted.is_none().then_some(result))
     }
 
     pub(crate) fn of_discards(it: &DroppedStatus) -> Self {

@@ -11,6 +11,8 @@ mod cleanup;
 mod clock_faults;
 mod deadlines;
 mod generated;
+pub(crate) mod job_checker;
+mod jobs;
 #[cfg(any(feature = "sim", feature = "processes"))]
 pub mod native;
 mod observations;

@@ -5,8 +5,8 @@ use crate::support::runtime::time::{Instant, sleep};
 use client::{CallError, Client, Handle, NewMessage, Queue, QueueError, Topic};
 use node::definitions::{Definitions, Error, PlanOptions, apply_at_start, plan, record_applied};
 use queues::{
-    Action, Message, Overflow, QueueSettings, Refusal, ScheduleAction, Settled, TopicAction,
-    Transaction,
+    Action, JobNote, Message, Overflow, QueueSettings, Refusal, ScheduleAction, Settled,
+    TopicAction, Transaction,
 };
 use std::time::Duration;
 
@@ -55,11 +55,14 @@ impl Native {
         Ok(match request {
             Request::Queue(name, action) => on_queue(client.queue(name), action).await?,
             Request::Topic(name, action) => on_topic(client.topic(name), action).await?,
-            Request::Commit(Transaction { settle, put, .. }) => {
-                let all =
-                    settle.into_iter().fold(client.transaction(), |all, (queue, lease, how)| {
-                        all.settle(&queue, Handle(lease), how)
-                    });
+            Request::Commit(Transaction { settle, put, results, .. }) => {
+                let mut all = client.transaction();
+                for (at, (queue, lease, how)) in (0..).zip(settle) {
+                    all = match results.iter().find(|it| it.0 == at) {
+                        Some((_, result)) => all.complete(&queue, Handle(lease), &*result.body),
+                        None => all.settle(&queue, Handle(lease), how),
+                    };
+                }
                 let all = put.into_iter().fold(all, |all, it| {
                     match (it.message.to.clone(), it.publish) {
                         (to, Some(_)) => all.publish_with(&to, new_message(it.message), it.options),
@@ -75,6 +78,13 @@ impl Native {
                 Answer::of_dropped(messages, page.rest)
             }
             Request::Discards => Answer::of_discards(&client.dropped_status().await?),
+            Request::Job { queue, job, wait_ms } => {
+                let found =
+                    client.queue(queue).wait_for(job, Duration::from_millis(wait_ms)).await?;
+                found
+                    .map_or(Answer::Refused, |it| Answer::of_record(&it.info, it.result.as_deref()))
+            }
+            Request::EvictedJobs => Answer::Done(client.admin().evicted_jobs().await?.0),
             Request::Browse(name) => {
                 let all = client.queue(name).browse(None, 4_096).await?;
                 Answer::Listed(Vec::from_iter(all.into_iter().map(|it| Listed {
@@ -146,6 +156,13 @@ async fn on_queue(queue: Queue, action: Action) -> Result<Answer, QueueError> {
             queue.restore_dropped_step(*filter, places.len() as u32).await.map(done)
         }
         Action::DiscardDropped(filter) => queue.discard_dropped(*filter).await.map(done),
+        Action::Note(lease, JobNote::Progress(text)) => {
+            queue.report_progress(Handle(lease), &text).await.map(done)
+        }
+        Action::Cancel(job) => Ok(queue
+            .cancel(job)
+            .await?
+            .map_or(Answer::Refused, |it| Answer::of_job(it.1.name(), None))),
         Action::Purge => queue.purge().await.map(done),
         Action::Delete => queue.delete().await.map(done),
         Action::StartRedrive { to, per_second } => {

@@ -198,7 +198,7 @@ impl<'a> User<'a> {
         self.record(queue, Span { from: 0, to: 0 }, fact);
     }
 
-    async fn attempt(&self, request: &Request) -> Reply {
+    pub(super) async fn attempt(&self, request: &Request) -> Reply {
         let from = self.broker.now_ms();
         let answer = self.broker.call(request).await;
         Reply {

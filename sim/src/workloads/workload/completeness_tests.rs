@@ -10,6 +10,8 @@ const ENUMS: &str = "Action Settlement Precondition Inquiry TopicAction TopicInq
 const STRUCTS: &str = "Operation CallOptions SendOptions QueueSettings Retention TopicOperation TopicSettings \
                        SubscriptionSettings Transaction Put FilterChoice";
 
+const JOBS: &str = "../../tests/tests/queue_model/jobs.rs";
+
 /// What the generator omits, with the file that uses it and the text by which it does.
 const ELSEWHERE: &[(&str, &str, &str)] = &[
     ("DescribeInDetail", "checkers/oracle/nothing_lost.rs", "Inquiry::DescribeInDetail"),
@@ -21,6 +23,17 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ("Dropped", "checkers/oracle/queues/dropped.rs", "Inquiry::Dropped "),
     ("DroppedStatus", "checkers/oracle/queues/dropped.rs", "Inquiry::DroppedStatus"),
     ("is_body_unreadable", "../../tests/tests/queue_model/topics.rs", "is_body_unreadable"),
+    ("ReceiveAs", JOBS, "Action::ReceiveAs"),
+    ("Note", JOBS, "Action::Note"),
+    ("Cancel", JOBS, "Action::Cancel"),
+    ("track", JOBS, ".track"),
+    ("results", JOBS, ".results"),
+    ("keep_finished_millis", JOBS, ".keep_finished_millis"),
+    ("Job", "checkers/oracle/queues/jobs.rs", "Inquiry::Job "),
+    ("Jobs", "checkers/oracle/queues/jobs.rs", "Inquiry::Jobs"),
+    ("Cancellations", "checkers/oracle/queues/jobs.rs", "Inquiry::Cancellations"),
+    ("CompletedJobs", "checkers/oracle/queues/jobs.rs", "Inquiry::CompletedJobs"),
+    ("EvictedJobs", "worlds/madsim/gateway/tour/jobs.rs", ".evicted_jobs()"),
     ("Losses", "worlds/madsim/gateway/tour/library.rs", ".losses()"),
     ("Overdue", "worlds/madsim/gateway/tour/library.rs", ".overdue_limits()"),
     ("Definitions", "workloads/contract/native.rs", "definitions::"),

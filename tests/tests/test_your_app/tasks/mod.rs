@@ -2,6 +2,7 @@
 
 mod deployments;
 mod failures;
+mod jobs;
 
 use client::tasks::{
     App, Call, Command, Event, Exit, Finished, Outcome, PoolOptions, Port, Source, Task, Trigger,
@@ -52,6 +53,7 @@ fn app(tasks: &[&str]) -> App {
     App {
         name: "shop".into(),
         is_named: false,
+        worker: "host:1".into(),
         tasks,
         sources: queues.iter().map(source).collect(),
         queues,
@@ -61,7 +63,9 @@ fn app(tasks: &[&str]) -> App {
 async fn send(client: &Client, task: &str, count: usize) -> Vec<MessageId> {
     let ids = Vec::from_iter((0..count).map(|_| client.mint_id()));
     let call = |id: &MessageId| {
-        (NewMessage::default().id(*id).header("task", task), SendOptions::default())
+        let mut options = SendOptions::default();
+        options.track = task.contains("tracked");
+        (NewMessage::default().id(*id).header("task", task), options)
     };
     while client.queue("q").send_many(ids.iter().map(call).collect()).await.is_err() {
         sleep(100 * MILLI).await;
@@ -110,6 +114,7 @@ impl Ledger {
             ledger: self.clone(),
             events: events.clone(),
             due: Vec::new(),
+            blocking: BTreeSet::new(),
             last_started: vec![0; options.processes + 1],
         };
         drop(madsim_tokio::spawn(processes.run(commanded)));
@@ -139,6 +144,8 @@ struct Processes {
     /// What each process will say, and when.
     due: Vec<(Instant, usize, Event)>,
     last_started: Vec<u64>,
+    /// The calls that do not notice a cancellation.
+    blocking: BTreeSet<u64>,
 }
 
 impl Processes {
@@ -170,6 +177,7 @@ impl Processes {
             Command::Run(process, call) if !self.is_exiting(process) => {
                 self.run_call(process, &call)
             }
+            Command::Cancel(_, call) if self.blocking.contains(&call) => {}
             Command::Cancel(process, call) => {
                 self.due
                     .retain(|it| !matches!(&it.2, Event::Finished(_, end, _) if end.call == call));
@@ -189,6 +197,11 @@ impl Processes {
             ledger.lock().ticks.entry((task.clone(), tick.clone())).or_default().insert(id);
         }
         let is = |word| task.contains(word);
+        self.blocking.extend((!is("async")).then_some(*number));
+        if is("tracked") {
+            self.say(process, 0, Event::Progress(*number, "begun".into()));
+            self.say(process, 0, Event::Returned(*number, Ok(id.0.to_vec())));
+        }
         let (outcome, millis) = match () {
             () if is("crash") => return self.exit(process, *number),
             () if is("hang") => return,

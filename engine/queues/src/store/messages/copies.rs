@@ -10,6 +10,7 @@ use crate::protocol::topic::{COPY_OFFSET_FIRST, Origin};
 use crate::store::extension::{
     CopyOf, ENTRY_COPIES_END, Extension, Pending, Role, Sharing, Urgency,
 };
+use crate::store::job::Job;
 use crate::store::key::MessageKey;
 use crate::store::message::{DeadLetter, MessageState, NO_SLOT, QueueId, QueuedMessage, Slot};
 use crate::store::slab::StateVersion;
@@ -188,6 +189,7 @@ impl Messages {
             || self.urgencies.find(slot).is_some()
             || self.causes.find(slot).is_some()
             || self.pending.find(slot).is_some()
+            || self.jobs.find(slot).is_some()
     }
 
     /// The bytes of state that a queued message's [`Extension`] accounts for.
@@ -208,6 +210,7 @@ impl Messages {
             + self.subject(slot).map_or(0, |it| weight::SUBJECT_OVERHEAD_BYTES + it.len() as u64)
             + self.failure_cause(slot).map_or(0, cause_bytes)
             + self.pending(slot).map_or(0, pending_bytes)
+            + self.job(slot).map_or(0, Job::state_bytes)
     }
 
     /// The extension of a message that is not gone, if it has one.
@@ -216,7 +219,13 @@ impl Messages {
             (self.sharing.get_at_version(at, slot), self.urgencies.get_at_version(at, slot));
         let cause = self.causes.get_at_version(at, slot).cloned().flatten();
         let pending = self.pending.get_at_version(at, slot).cloned().flatten();
-        if sharing.is_none() && urgency.is_none() && cause.is_none() && pending.is_none() {
+        let job = self.jobs.get_at_version(at, slot).cloned().flatten();
+        if sharing.is_none()
+            && urgency.is_none()
+            && cause.is_none()
+            && pending.is_none()
+            && job.is_none()
+        {
             return None;
         }
         let role = self.role_at(at, slot, sharing.copied().unwrap_or_default());
@@ -227,6 +236,7 @@ impl Messages {
             subject,
             cause,
             pending,
+            job,
         };
         (extension != Extension::default()).then_some(extension)
     }

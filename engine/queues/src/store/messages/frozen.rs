@@ -36,6 +36,7 @@ impl Messages {
         self.urgencies.freeze();
         self.causes.freeze();
         self.pending.freeze();
+        self.jobs.freeze();
         self.copies_of_entry.freeze();
     }
 
@@ -53,6 +54,7 @@ impl Messages {
             & self.urgencies.unfreeze_incrementally(budget)
             & self.causes.unfreeze_incrementally(budget)
             & self.pending.unfreeze_incrementally(budget)
+            & self.jobs.unfreeze_incrementally(budget)
             & self.copies_of_entry.unfreeze_incrementally(budget)
     }
 
@@ -91,7 +93,8 @@ impl Messages {
         let may_be_extended = self.sharing.has_chunk_at(at, chunk)
             || self.urgencies.has_chunk_at(at, chunk)
             || self.causes.has_chunk_at(at, chunk)
-            || self.pending.has_chunk_at(at, chunk);
+            || self.pending.has_chunk_at(at, chunk)
+            || self.jobs.has_chunk_at(at, chunk);
         let mut entry_number = known[first].entry;
         let mut entry = self.entry_at(at, entry_number);
         numbers.zip(first..CHUNK_LEN).map(

@@ -9,6 +9,7 @@ use crate::protocol::dropped::{
 };
 use crate::protocol::response::RelocatedBodies;
 use crate::state::State;
+use crate::state::meta::Class;
 use crate::store::extension::Pending;
 use crate::store::message::{QueueId, Slot};
 use crate::verbs::settle::queue_position_before_entry;
@@ -104,7 +105,12 @@ impl State {
             self.select_dropped(&self.queues[to].name, filter);
         let mut progress =
             DroppedProgress { rest: has_more.then_some(filter), ..DroppedProgress::default() };
+        let undoes_cancellations = filter.cause.is_some() || filter.id.is_some();
         for (slot, after) in matches {
+            if !undoes_cancellations && self.messages.drop_cause(slot) == Some(DropCause::Cancelled)
+            {
+                continue;
+            }
             let is_over = progress.count == max as u64;
             progress.is_blocked =
                 !is_over && !self.has_room_for_replay(to, self.messages[slot].len);
@@ -166,24 +172,27 @@ impl State {
         }
     }
 
-    /// Removes all that a queue has dropped, or what it had dropped by the log entry `as_of`.
+    /// Removes all that a queue has dropped or completed, or what it had by the log entry `as_of`.
     pub(in crate::verbs) fn purge_dropped(&mut self, name: &str, as_of: Option<LogIndex>) {
-        if let Some(id) = self.queues.find_dropped_queue(name) {
+        for class in [Class::Dropped, Class::Finished] {
+            let Some(id) = self.queues.find_of_class(class, name) else { continue };
             let end = queue_position_before_entry(as_of.unwrap_or(self.index).next());
-            self.dropped.ledger.totals.deleted += self.purge_before(id, end);
+            let count = self.purge_before(id, end);
+            self.dropped.ledger.totals.deleted += if class == Class::Dropped { count } else { 0 };
             self.recount_dropped();
         }
     }
 
     pub(crate) fn dropped_status(&self) -> DroppedStatus {
+        let accounts = self.dropped.accounts(Class::Dropped);
         let largest =
-            self.dropped.largest_first().take(QUEUES_IN_STATUS_MAX).map(|it| &self.queues[it]);
+            accounts.largest_first().take(QUEUES_IN_STATUS_MAX).map(|it| &self.queues[it]);
         DroppedStatus {
             keep_millis: self.dropped.default_keep_millis(),
-            kept: self.dropped.count,
-            disk_bytes: self.dropped.disk_bytes,
-            memory_bytes: self.dropped.memory_bytes,
-            memory_bytes_max: self.dropped_memory_bytes_max(),
+            kept: accounts.count,
+            disk_bytes: accounts.disk_bytes,
+            memory_bytes: accounts.memory_bytes,
+            memory_bytes_max: self.dropped_memory_bytes_max(Class::Dropped),
             totals: self.dropped.ledger.totals,
             queues: largest.map(|it| ((*it.name).into(), it.len())).collect(),
         }

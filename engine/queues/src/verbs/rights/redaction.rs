@@ -37,9 +37,17 @@ pub(crate) fn redact(rights: &Rights, reply: &mut Reply) {
             all.iter_mut().for_each(|it| viewer.hide_in_subscription(it))
         }
         Outcome::Schedules(all) => all.iter_mut().for_each(|it| viewer.hide_in_schedule(it)),
+        Outcome::Jobs(page) => {
+            viewer.hide_queues(page.jobs.iter_mut().flat_map(|it| &mut it.held_by))
+        }
         _ => return,
     }
-    *reply = outcome.wrap_in_reply_with_details(&details);
+    // The bodies stay as they are, since they may have been relocated.
+    if let (Reply::Moved { reply: old, .. }, Reply::Moved { reply: new, .. }) =
+        (reply, outcome.wrap_in_reply_with_details(&details))
+    {
+        *old = new;
+    }
 }
 
 #[derive(Clone, Copy)]

@@ -30,6 +30,11 @@ fn check_transaction(user: &User, transaction: &TransactionView<'_>) -> Result<(
     for (queue, ..) in &transaction.settle {
         user.check(Right::Receive, public_name(queue))?;
     }
+    for (_, result) in &transaction.results {
+        user.check_sender(
+            str::from_utf8(result.sending.message.from).expect("parsing checked UTF-8"),
+        )?;
+    }
     for put in transaction.put.iter().filter(|put| put.publish.is_some()) {
         user.check_topic(Right::Send, put.to())?;
         user.check_sender(

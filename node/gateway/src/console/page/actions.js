@@ -103,11 +103,29 @@ const which = async (queue, filter) =>
   `${await losses.dropped(queue, filter) || "0 dropped messages"}${filter.cause ? ` with the cause ${filter.cause}` : ""}`;
 
 /** @type {(queue: string, filter: object) => Promise<string | undefined>} */
-export const restoreDropped = async (queue, filter) => confirm({
-  question: `Restore ${await which(queue, filter)} to ${named({ queue })}?`,
-  consequence: "A restored message goes to the end of the queue, and is delivered again.",
-  verb: "Restore",
-  perform: () => changeDropped(`${pathOf(queue)}/dropped/restore`, filter, "restored"),
+export async function restoreDropped(queue, filter) {
+  // A cluster that is too old for this cause has no such messages.
+  const spared = !filter.cause && !filter.place && await losses.dropped(queue, { cause: "cancelled" }).catch(() => "");
+  return confirm({
+    question: `Restore ${await which(queue, filter)} to ${named({ queue })}${spared ? `, except for ${spared} with the cause cancelled` : ""}?`,
+    consequence: "A restored message goes to the end of the queue, and is delivered again.",
+    verb: "Restore",
+    perform: () => changeDropped(`${pathOf(queue)}/dropped/restore`, filter, "restored"),
+  });
+}
+
+/** @type {(queue: string, job: Job) => Promise<string | undefined>} */
+export const cancelJob = (queue, { id }) => confirm({
+  question: `Cancel 1 job of ${named({ queue })}?`,
+  consequence: `${id} is not delivered again. If it runs, its worker stops it, unless it completes first. ` +
+    "It can be restored for as long as the queue keeps dropped messages.",
+  verb: "Cancel job",
+  dismissal: "Keep job",
+  destroys: true,
+  async perform() {
+    const { state } = await call("POST", `${pathOf(queue)}/jobs/${id}/cancel`);
+    return { cancelled: "cancelled 1 job", running: "told the worker to stop the job" }[state] ?? `the job had ${state} already`;
+  },
 });
 
 /** @type {typeof restoreDropped} */

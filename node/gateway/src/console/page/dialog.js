@@ -13,6 +13,7 @@ import { prose } from "./parts.js";
  * @property {string} consequence
  * @property {unknown} [fields]
  * @property {string} verb
+ * @property {string} [dismissal] The label of the other button.
  * @property {boolean} [destroys]
  * @property {(values: Values) => Promise<string | undefined>} [foresee] What these values would destroy. The reader
  *   then has to confirm a second time.
@@ -36,7 +37,7 @@ export const more = (title, ...fields) => h("details", {}, h("summary", {}, titl
  * @param {Question} it
  * @returns {Promise<string | undefined>}
  */
-export function confirm({ question, consequence, fields, verb, destroys, foresee, perform }) {
+export function confirm({ question, consequence, fields, verb, dismissal = "Cancel", destroys, foresee, perform }) {
   const dialog = /** @type {HTMLDialogElement} */ ($("confirm"));
   /** @type {Promise<string> | undefined} */
   let pending;
@@ -82,7 +83,7 @@ export function confirm({ question, consequence, fields, verb, destroys, foresee
     h("p", { id: "failure", class: "bad", role: "alert" }, failure !== "" && prose(failure)),
     h("p", { id: "busy", role: "status" }, pending && "Waiting for the node. Closing this does not stop the request."),
     h("div", { class: "row" },
-      h("button", { type: "button", onclick: () => dialog.close() }, wasSent ? "Close" : "Cancel"),
+      h("button", { type: "button", onclick: () => dialog.close() }, wasSent ? "Close" : dismissal),
       h("button", { class: destroys ? "primary bad" : "primary", "aria-disabled": String(isBusy) }, verb))));
 
   dialog.replaceChildren();

@@ -13,7 +13,7 @@ const PAGE = 20;
 const PAUSE = 2000;
 /** The cluster reads whole bodies, so a page of large messages is refreshed less often. */
 const BYTES_PER_MILLISECOND = 100;
-const CAUSES = ["max_deliveries", "rejected", "size_limit", "max_age", "ttl", "idle_queue", "missed"];
+const CAUSES = ["max_deliveries", "rejected", "size_limit", "max_age", "ttl", "idle_queue", "missed", "cancelled"];
 
 /** @typedef {{ leader: number | null, may: string[], selected?: { may: Right[] } | null }} State */
 
@@ -126,7 +126,7 @@ function row(it) {
           fact("Delivered", format.count(it.attempts, "time")),
           sizeFact(it)),
         headersAndBody(it),
-        h("div", { class: "row" }, buttons("message", { place: it.place })))));
+        h("div", { class: "row" }, buttons("message", { place: it.place, cause: it.cause === "cancelled" && it.cause })))));
 }
 
 /**

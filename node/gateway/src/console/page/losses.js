@@ -39,7 +39,10 @@ export async function dropped(queue, filter = {}) {
  * What a purge destroys.
  * @param {Described} queue
  */
-export const ofPurge = async (queue) => [format.count(total(queue), "message"), await dropped(queue.queue)].filter(Boolean);
+export const ofPurge = async (queue) => [format.count(total(queue), "message"), await dropped(queue.queue), records(queue)].filter(Boolean);
+
+/** @param {Described} queue */
+export const records = ({ completed_jobs: it }) => (it?.kept > 0 ? format.count(it.kept, "job record") : "");
 
 /**
  * What a deletion destroys, apart from settings and subscriptions.
@@ -58,7 +61,9 @@ export async function ofDeletion(queue) {
  */
 export async function ofSettings(queue, changes) {
   const [changesRetention, changesLimits] = ["keep_dropped" in changes, DROPPING_LIMITS.some((it) => it in changes)];
-  if (!changesRetention && !changesLimits) return undefined;
+  // Without a retention of their own, records are kept no longer than dropped messages.
+  const mayLoseRecords = records(queue) && ("keep_finished" in changes || (changesRetention && queue.keep_finished_ms === null));
+  if (!changesRetention && !changesLimits && !mayLoseRecords) return undefined;
   const own = changesRetention ? changes.keep_dropped : queue.keep_dropped_ms !== null && `${queue.keep_dropped_ms}ms`;
   // If the cluster's default is not known, it may be zero.
   const keep = String(own || `${(await call("GET", "/dropped").catch(unlessDenied))?.keep_dropped_ms ?? 0}ms`);
@@ -69,6 +74,7 @@ export async function ofSettings(queue, changes) {
       // The change itself names the setting whose value is wrong.
       if (error.status !== 400) throw error;
     }),
+    mayLoseRecords && `whichever of ${records(queue)} are older than the new retention`,
   ].filter(Boolean);
   return losses.length > 0 ? `this destroys ${format.list(losses)}, which cannot be undone` : undefined;
 }

@@ -4,6 +4,7 @@ import { call, poll, token, updates } from "./api.js";
 import { showFailure, showHealth, showNodes } from "./cluster.js";
 import { $, render } from "./dom.js";
 import { showDropped } from "./dropped.js";
+import { showJobs } from "./jobs.js";
 import { showQueue } from "./queue.js";
 import { PAGE, createAndOpen, showQueues } from "./queues.js";
 import { go, route } from "./route.js";
@@ -45,6 +46,7 @@ function show(state) {
   showTopics(state);
   showUsers(state);
   showQueue(state);
+  showJobs(state);
   showDropped(state);
 }
 

@@ -80,9 +80,9 @@ function details(it, queue, row) {
 }
 
 /** @param {Contents} it */
-export function sizeFact(it) {
+export function sizeFact(it, label = "Size") {
   const cut = it.body_bytes > BODY_BYTES_SHOWN ? `, the first ${format.size(BODY_BYTES_SHOWN)} shown` : "";
-  return fact("Size", format.size(it.body_bytes) + cut);
+  return fact(label, format.size(it.body_bytes) + cut);
 }
 
 /** @param {Contents} it */

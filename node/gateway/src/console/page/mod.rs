@@ -61,6 +61,7 @@ pub(super) fn find(path: &str) -> Option<(&'static str, &'static str)> {
         "/console/dom.js" => (SCRIPT_CONTENT_TYPE, include_str!("dom.js")),
         "/console/dropped.js" => (SCRIPT_CONTENT_TYPE, include_str!("dropped.js")),
         "/console/format.js" => (SCRIPT_CONTENT_TYPE, include_str!("format.js")),
+        "/console/jobs.js" => (SCRIPT_CONTENT_TYPE, include_str!("jobs.js")),
         "/console/losses.js" => (SCRIPT_CONTENT_TYPE, include_str!("losses.js")),
         "/console/main.js" => (SCRIPT_CONTENT_TYPE, include_str!("main.js")),
         "/console/message.js" => (SCRIPT_CONTENT_TYPE, include_str!("message.js")),

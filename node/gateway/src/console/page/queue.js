@@ -5,7 +5,7 @@ import { call, pathOf, poll } from "./api.js";
 import { depthChart } from "./depth.js";
 import { $, h, render } from "./dom.js";
 import * as format from "./format.js";
-import { total } from "./losses.js";
+import { records, total } from "./losses.js";
 import { refreshMessages, showMessages } from "./messages.js";
 import { button, fact, failure, figures, queueLink, report, tag } from "./parts.js";
 import { receiverList } from "./receivers.js";
@@ -121,6 +121,9 @@ function settings(it) {
     h("p", { key: "settings", class: "quiet" },
       it.paused && [tag("warn", "paused"), " "],
       `${format.size(it.bytes)} available; ${format.number(it.sent_total)} came in, ${format.number(it.dropped_total)} dropped.`),
+    records(it) !== "" && h("p", { key: "records", class: "quiet" },
+      `${format.count(it.completed_jobs.kept, "completed job")}, back to ${format.time(it.completed_jobs.oldest_millis)}`,
+      it.completed_jobs.evicted > 0 ? `; ${format.number(it.completed_jobs.evicted)} were discarded early for lack of room.` : "."),
     settingList(it),
     last && h("p", { class: last.state === "failed" && "bad" },
       `Redrive ${last.state}: ${format.number(last.moved)} of ${format.count(last.total, "message")} moved.`,
@@ -133,7 +136,7 @@ function settings(it) {
         last?.state === "running"
           ? action("Stop redrive", actions.stopRedrive)
           : (may("receive") || may("browse")) && action("Redrive", actions.redrive, it.available > 0),
-        action("Purge", actions.purge, total(it) > 0),
+        action("Purge", actions.purge, total(it) > 0 || records(it) !== ""),
         action("Delete queue", deleteAndClose),
       ]),
   ];

@@ -62,6 +62,38 @@ interface DroppedPage extends Page {
   kept: number;
 }
 
+interface Attempt {
+  attempt: number;
+  started_at_millis: number;
+  ended_at_millis: number | null;
+  outcome: string | null;
+  worker: string | null;
+  error: string | null;
+}
+
+interface Job extends Contents {
+  position: string;
+  state: string;
+  key: string | null;
+  task: string | null;
+  stored_at_millis: number;
+  finished_at_millis: number | null;
+  history: Attempt[];
+  progress: string | null;
+  cancelling: boolean;
+  cause: string | null;
+  error: string | null;
+  held_by: string | null;
+  result: string | undefined;
+  result_base64: string | undefined;
+  result_bytes: number | null;
+  result_omitted: string | null;
+}
+
+interface JobPage extends Page {
+  jobs: Job[];
+}
+
 interface DroppedStatus {
   kept: number;
   queues: { queue: string; kept: number }[];

@@ -72,8 +72,9 @@ impl<R: AsyncRead + AsFd + Unpin> JobPipe<R> {
 }
 
 impl JobPipe<ChildStdout> {
-    /// All output, or why it cannot be a message. An error closes the pipe, which ends a program that goes on writing.
-    pub(super) async fn collect(mut self) -> Result<Vec<u8>, String> {
+    /// All output, or why it cannot be a message. Unless it `drains` the pipe, an error closes that, which ends a program
+    /// that goes on writing.
+    pub(super) async fn collect(mut self, drains: bool) -> Result<Vec<u8>, String> {
         let mut output = Vec::new();
         while output.len() <= BODY_BYTES_MAX as usize {
             match self.read().await {
@@ -82,6 +83,7 @@ impl JobPipe<ChildStdout> {
                 Err(error) => return Err(format!("cannot read the program's output: {error}")),
             }
         }
+        while drains && self.read().await.is_ok_and(|it| !it.is_empty()) {}
         Err(format!(
             "the program's output exceeds {BODY_BYTES_MAX} bytes, and does not fit into a message"
         ))

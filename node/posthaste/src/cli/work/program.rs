@@ -6,7 +6,7 @@ use super::process::{ProcessGroup, TERMINATION_TIMEOUT};
 use super::results::Results;
 use crate::cli::outlet::is_any_output_closed;
 use crate::cli::output::Printer;
-use client::{Delivery, JobEnd};
+use client::{Delivery, JobEnd, Queue};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::Signal;
@@ -110,6 +110,7 @@ impl Program {
     /// Runs the program for one message. Its process group is killed when the future ends or is dropped.
     pub(super) async fn run(
         self: Arc<Self>,
+        queue: Queue,
         delivery: Delivery,
         results: Option<Arc<Results>>,
     ) -> JobEnd {
@@ -122,11 +123,12 @@ impl Program {
         let stdout = child.stdout.take().map(|pipe| JobPipe::new(pipe, has_ended.subscribe()));
         let stderr = JobPipe::new(child.stderr.take().expect("piped"), has_ended.subscribe());
         let running = async {
-            let end = self.supervise(child, input, &delivery).await;
+            let end = self.supervise(child, input, &queue, &delivery).await;
             has_ended.send_replace(true);
             end
         };
-        let collecting = async { Some(stdout?.collect().await) };
+        let drains = results.as_ref().is_some_and(|it| it.target.is_none());
+        let collecting = async { Some(stdout?.collect(drains).await) };
         let (end, output, stderr) = tokio::join!(running, collecting, stderr.forward());
         let Some(stderr) = stderr else { return self.give_up(OUTPUT_CLOSED.to_owned()) };
         let end = match end {
@@ -136,10 +138,8 @@ impl Program {
             _ => end,
         };
         let end = match (end, output.zip(results)) {
-            // The program has done its work, and must not do it again because of its result.
-            (JobEnd::Succeeded, Some((Err(problem), _))) => JobEnd::Rejected(problem),
-            (JobEnd::Failed(_), Some((Err(problem), _))) => JobEnd::Failed(problem),
-            (JobEnd::Succeeded, Some((Ok(output), results))) => {
+            (JobEnd::Failed(_), Some((Err(problem), _))) if !drains => JobEnd::Failed(problem),
+            (JobEnd::Succeeded, Some((output, results))) => {
                 results.commit(&delivery, output).await.unwrap_or_else(|fault| self.give_up(fault))
             }
             (JobEnd::Failed(reason), _) => JobEnd::Failed(with_stderr(reason, &stderr)),
@@ -158,6 +158,7 @@ impl Program {
         &self,
         mut child: Child,
         mut input: JobInput,
+        queue: &Queue,
         delivery: &Delivery,
     ) -> JobEnd {
         let (group, name) = (ProcessGroup::of(&child), self.name.display());
@@ -170,7 +171,10 @@ impl Program {
             pending().await
         };
         let mut deadline = pin!(async {
-            let end = self.deadline().await;
+            let end = tokio::select! {
+                end = self.deadline() => end,
+                () = queue.cancelled(delivery.handle) => JobEnd::LeaseLost,
+            };
             group.terminate();
             end
         });
@@ -331,12 +335,13 @@ impl Program {
     }
 }
 
-fn variables(queue: &str, delivery: &Delivery) -> [(&'static str, Option<String>); 10] {
+fn variables(queue: &str, delivery: &Delivery) -> [(&'static str, Option<String>); 11] {
     let (message, traceparent) = (&delivery.message, delivery.traceparent());
     let tracestate = message.headers.iter().find(|it| it.0.eq_ignore_ascii_case("tracestate"));
     [
         ("POSTHASTE_QUEUE", Some(queue.to_owned())),
         ("POSTHASTE_MESSAGE_ID", Some(message.id.to_string())),
+        ("POSTHASTE_HANDLE", Some(delivery.handle.to_string())),
         ("POSTHASTE_ATTEMPT", Some(delivery.attempt.to_string())),
         ("POSTHASTE_FROM", Some(message.from.clone()).filter(|from| !from.is_empty())),
         ("POSTHASTE_GROUP", message.group().map(str::to_owned)),

@@ -1,4 +1,4 @@
-//! Sends a program's output in the transaction that acknowledges its input.
+//! Sends or stores a program's output in the transaction that acknowledges its input.
 
 use crate::cli::output::Printer;
 use client::{
@@ -18,17 +18,30 @@ pub(super) fn parse_name<const BYTES_MAX: usize>(name: &str) -> Result<String, S
 pub(super) struct Results {
     pub(super) client: Client,
     pub(super) source: String,
-    pub(super) target: Target,
+    /// `None` for the record of the job.
+    pub(super) target: Option<Target>,
     pub(super) printer: Printer,
     pub(super) empty_warning: Once,
 }
 
 impl Results {
     /// Retries until the job is cancelled. An error means that no other job could commit either.
-    pub(super) async fn commit(&self, input: &Delivery, output: Vec<u8>) -> Result<JobEnd, String> {
+    pub(super) async fn commit(
+        &self,
+        input: &Delivery,
+        output: Result<Vec<u8>, String>,
+    ) -> Result<JobEnd, String> {
+        // The program has done its work, and must not do it again because of its output.
+        let (target, output) = match (&self.target, output) {
+            (None, output) => {
+                return Ok(output.map_or_else(JobEnd::CompletedWithout, JobEnd::Completed));
+            }
+            (Some(_), Err(problem)) => return Ok(JobEnd::Rejected(problem)),
+            (Some(target), Ok(output)) => (target, output),
+        };
         if output.is_empty() {
             self.empty_warning.call_once(|| {
-                let (id, target) = (input.message.id, self.target.name());
+                let (id, target) = (input.message.id, target.name());
                 self.printer.print_warnings([format!(
                     "the program printed nothing for message {id}, so nothing is sent to `{target}`; this warning \
                      is not repeated"
@@ -43,14 +56,14 @@ impl Results {
         result
             .headers
             .extend(input.message.headers.iter().filter(|it| is_of_trace(&it.0)).cloned());
-        let explain = |error: &QueueError| {
-            format!("cannot send the result to `{}`: {error}", self.target.name())
-        };
+        let explain =
+            |error: &QueueError| format!("cannot send the result to `{}`: {error}", target.name());
         let warning = Once::new();
         let on_wait = |error: &QueueError| {
             warning.call_once(|| self.printer.print_warnings([explain(error) + "; retrying"]));
         };
-        let Err(error) = commit_outputs(|| self.transaction(input, result.clone()), on_wait).await
+        let Err(error) =
+            commit_outputs(|| self.transaction(input, target, result.clone()), on_wait).await
         else {
             return Ok(JobEnd::Succeeded);
         };
@@ -63,10 +76,10 @@ impl Results {
         }
     }
 
-    fn transaction(&self, input: &Delivery, result: NewMessage) -> Transaction {
+    fn transaction(&self, input: &Delivery, target: &Target, result: NewMessage) -> Transaction {
         let transaction =
             self.client.transaction().settle(&self.source, input.handle, Settlement::Acknowledge);
-        match &self.target {
+        match target {
             Target::Topic(topic) => transaction.publish(topic, result),
             queue => transaction.send(queue.name(), result),
         }

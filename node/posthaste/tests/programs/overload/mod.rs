@@ -4,6 +4,7 @@
 //! run; `.ci/run overload` goes through the sizes.
 
 mod dropped;
+mod jobs;
 mod leases;
 mod mix;
 mod policies;

@@ -67,6 +67,13 @@ pub(super) fn page() -> String {
         ("replays at a time, in the whole cluster", count(REPLAYS_MAX), ""),
         ("settlements of one transaction, and its messages", count(MESSAGES_PER_SEND_MAX), ""),
     ])
+    + &section("A job", [
+        ("result", "as a body".to_owned(), "The job completes without a larger one."),
+        ("progress", bytes(JOB_NOTE_BYTES_MAX), "A longer text is truncated."),
+        ("name of a worker", bytes(WORKER_NAME_BYTES_MAX), "A longer name is truncated."),
+        ("latest attempts in a record", count(LATEST_ATTEMPTS_MAX), "It also has the first."),
+        ("records of one read", count(JOBS_PER_READ_MAX), "Further ones are on the next page."),
+    ])
     + &section("Times", [
         ("delay of a send", format_duration(DELAY_MILLIS_MAX), ""),
         ("delivery date, from now; catch-up window of a schedule", format_duration(DATE_AHEAD_MILLIS_MAX), ""),

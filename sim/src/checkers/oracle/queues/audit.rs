@@ -31,6 +31,7 @@ impl QueueModel {
         for number in self.numbers.values().filter(|it| !self.queues[**it].is_room) {
             let queue = &self.queues[*number];
             self.audit_messages(queue, ask)?;
+            self.audit_jobs(&queue.name, ask)?;
             let buffer = self.rooms.get(number).map(|it| &self.queues[*it]);
             audit_flow(Target::Queue(queue.name.clone()), queue, buffer, ask)?;
         }

@@ -199,7 +199,7 @@ impl QueueModel {
             engine::probes::Probe("a retried receive finds its lease expired and not yet released")
                 .hit_if(current == token && until <= self.now);
             // Check the expiry time too: each log entry releases only a limited number of expired leases.
-            current == token && until > self.now
+            current == token && until > self.now && !self.is_cancelling(queue, *position)
         };
         if end <= self.now || self.queues[queue].settings.paused || !positions.iter().all(is_held) {
             return None;

@@ -1,6 +1,7 @@
 //! What each command does to the reference model. Next: `operations`, which reuses the code for sends, receives and
 //! purges.
 
+use super::job::Job;
 use super::queue::{HoldState, QueueNumber, QueuedMessage};
 use super::room::Credit;
 use super::{IdRetention, QueueModel, RememberedMessageId};
@@ -9,7 +10,7 @@ use engine::ids::{LeaseToken, MessageId, Position};
 use engine::state_machine::CommandContext;
 use queues::{
     Command, Delivered, DeliveryInfo, LeaseRef, Message, Outcome, Receipt, ReceiveMode,
-    RemovalCause, Reply, SendOptions, Sent,
+    RemovalCause, Reply, SQS_DEDUPLICATION_HEADER, SendOptions, Sent, Settlement,
 };
 
 /// The size of an encoded send command's header. Each message then has a length prefix of `MESSAGE_LENGTH_BYTES`.
@@ -68,30 +69,32 @@ impl QueueModel {
                 Reply::Received { token, until, deliveries }
             }
             Command::Acknowledge { queue, held } => {
-                self.settle(now, queue, held, |model, queue, held| {
+                self.settle(now, queue, (held, Settlement::Acknowledge), |model, queue, held| {
                     model.remove(queue, held.position, RemovalCause::Acknowledged);
                 })
             }
             Command::Nack { queue, held, delay_millis } => {
-                self.settle(now, queue, held, |model, queue, held| {
+                let how = Settlement::Release { delay_millis: *delay_millis };
+                self.settle(now, queue, (held, how), |model, queue, held| {
                     model.nack(queue, held.position, *delay_millis);
                 })
             }
             Command::Extend { queue, held, lease_millis } => {
                 let until = now.after_millis(*lease_millis);
-                self.settle(now, queue, held, |model, queue, held| {
+                let how = Settlement::Extend { lease_millis: *lease_millis };
+                self.settle(now, queue, (held, how), |model, queue, held| {
                     let holder = HoldState::Receiver { token: held.token, until };
                     model.set_holder(queue, held.position, holder);
                 })
             }
-            Command::Delete { queue, ids } => {
-                let queue = self.numbers.get(queue).copied();
+            Command::Delete { queue: name, ids } => {
+                let queue = self.numbers.get(name).copied();
                 let mut delete = |id| match queue.and_then(|queue| self.find(queue, id)) {
                     Some((queue, position)) => {
                         self.remove(queue, position, RemovalCause::Deleted);
                         true
                     }
-                    None => false,
+                    None => self.erase_completed(name, *id),
                 };
                 Reply::Deleted(ids.iter().map(&mut delete).collect())
             }
@@ -172,7 +175,13 @@ impl QueueModel {
             self.enter_window(name, receipt);
         }
         let at = room.unwrap_or(queue);
-        self.insert(at, receipt.position, QueuedMessage::new(name, receipt, len, options));
+        let mut new = QueuedMessage::new(name, receipt, len, options);
+        if options.track || self.tracks_all(queue) {
+            let is_of_sqs = message.headers.iter().any(|it| it.0 == SQS_DEDUPLICATION_HEADER);
+            let (key, task) = (options.key.as_ref(), message.task().filter(|_| !is_of_sqs));
+            new.job = Some(Job::new(&message.to, key.map(|it| &*it.0), task));
+        }
+        self.insert(at, receipt.position, new);
         if room.is_some() {
             self.delay_for_reordering(at, &receipt, message.sent_at);
         } else if delay_millis > 0 {
@@ -262,12 +271,16 @@ impl QueueModel {
             let first_delivered = message.first_delivered.unwrap_or(self.now);
             handouts.push(DeliveryInfo { delivered, stamp, first_delivered });
         }
+        let is_full = self.check_state_size_limit().is_err();
+        handouts.iter().for_each(|it| self.begin_attempt(queue, it.delivered.position, is_full));
         let returned = &mut self.queues[queue].returned;
         *returned = returned.saturating_sub(handouts.len() as u64);
         let (ReceiveMode::Lease { millis }, false) = (mode, handouts.is_empty()) else {
-            handouts.iter().for_each(|handout| {
-                self.remove(queue, handout.delivered.position, RemovalCause::Acknowledged)
-            });
+            for position in handouts.iter().map(|it| it.delivered.position) {
+                if !self.end_attempt(queue, position, Some(Settlement::Acknowledge), None) {
+                    self.remove(queue, position, RemovalCause::Acknowledged);
+                }
+            }
             return (LeaseToken::ZERO, Hlc::ZERO, handouts);
         };
         let floor = if self.has_safe_defaults() { self.now.millis() } else { 0 };
@@ -306,7 +319,7 @@ impl QueueModel {
         &mut self,
         now: Hlc,
         queue: &str,
-        held: &[LeaseRef],
+        (held, how): (&[LeaseRef], Settlement),
         mut then: impl FnMut(&mut Self, QueueNumber, &LeaseRef),
     ) -> Reply {
         let queue = self.numbers.get(queue).copied();
@@ -316,9 +329,14 @@ impl QueueModel {
                 Some(HoldState::Receiver { token, until }) => token == held.token && until > now,
                 Some(HoldState::Nobody | HoldState::Delay { .. }) | None => false,
             };
+            let is_held = is_held
+                && !(matches!(how, Settlement::Extend { .. })
+                    && self.is_cancelling(queue, held.position));
             if is_held {
                 self.record_settlement_as_use(queue);
-                then(self, queue, held);
+                if !self.end_attempt(queue, held.position, Some(how), None) {
+                    then(self, queue, held);
+                }
             }
             is_held
         };

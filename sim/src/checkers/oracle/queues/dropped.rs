@@ -8,11 +8,31 @@ use engine::limits::bounds::{DROPS_PER_ENTRY_MAX, MOVES_PER_ENTRY_MAX};
 use engine::limits::usage::weight;
 use queues::{
     DropCause, DroppedFilter, DroppedProgress, DroppedTotals, FailureCause, Inquiry, Outcome,
-    RemovalCause,
+    QueueSettings, RemovalCause,
 };
 use std::collections::BTreeMap;
 
 const KEEP_MILLIS_DEFAULT: u64 = 3 * 86_400_000;
+const KEEP_FINISHED_MILLIS_DEFAULT: u64 = 86_400_000;
+/// Begins the name of a list of completed jobs. Such lists sort first, and so are discarded first.
+const FINISHED_PREFIX: &str = "\0";
+
+pub(super) fn finished_name(queue: &str) -> String {
+    format!("{FINISHED_PREFIX}{queue}")
+}
+
+fn is_finished(list: &str) -> bool {
+    list.starts_with(FINISHED_PREFIX)
+}
+
+fn default_keep_millis(list: &str) -> u64 {
+    if is_finished(list) { KEEP_FINISHED_MILLIS_DEFAULT } else { KEEP_MILLIS_DEFAULT }
+}
+
+pub(super) fn keep_finished_millis(it: &QueueSettings) -> Option<u64> {
+    it.keep_finished_millis
+        .or(it.keep_dropped_millis.map(|it| it.min(KEEP_FINISHED_MILLIS_DEFAULT)))
+}
 
 /// What one queue has dropped, by place. It is never empty.
 #[derive(Clone, Default, Debug)]
@@ -23,6 +43,7 @@ struct List {
     /// Running sums, since each entry checks the budgets.
     memory_bytes: u64,
     disk_bytes: u64,
+    evicted_jobs: u64,
 }
 
 #[derive(Clone, Default, Debug)]
@@ -37,6 +58,46 @@ pub(super) struct Dropped {
 impl Dropped {
     pub(super) fn messages(&self) -> impl Iterator<Item = &QueuedMessage> {
         self.lists.values().flat_map(|it| it.messages.values()).map(|it| &it.1)
+    }
+
+    /// Each message, with its queue and its cause.
+    pub(super) fn all(&self) -> impl Iterator<Item = (&str, DropCause, &QueuedMessage)> {
+        self.lists.iter().flat_map(|(name, list)| {
+            let name = name.strip_prefix(FINISHED_PREFIX).unwrap_or(name);
+            list.messages.values().map(move |(cause, message)| (name, *cause, message))
+        })
+    }
+
+    pub(super) fn evicted_from(&self, name: &str) -> u64 {
+        self.lists.get(name).map_or(0, |it| it.evicted_jobs)
+    }
+
+    /// Changes the last message of a list, if that was sent at `position`.
+    pub(super) fn change_last(
+        &mut self,
+        name: &str,
+        position: Position,
+        change: impl FnOnce(&mut QueuedMessage),
+    ) -> bool {
+        let Some(List { messages, memory_bytes, .. }) = self.lists.get_mut(name) else {
+            return false;
+        };
+        let last = messages.values_mut().next_back().filter(|it| it.1.receipt.position == position);
+        let Some((_, message)) = last else { return false };
+        *memory_bytes -= message.extra_bytes();
+        change(message);
+        *memory_bytes += message.extra_bytes();
+        true
+    }
+
+    /// Removes the completed job that was sent at `position`, and its result.
+    pub(super) fn erase_job(&mut self, name: &str, position: Position) {
+        let mut next = Some(position);
+        while let Some(position) = next {
+            let mut all = self.lists[name].messages.iter();
+            let place = *all.find(|it| it.1.1.receipt.position == position).expect("it is kept").0;
+            next = self.take(name, place).job.and_then(|it| Some(it.result?.0));
+        }
     }
 
     pub(super) fn messages_mut(&mut self) -> impl Iterator<Item = &mut QueuedMessage> {
@@ -56,7 +117,7 @@ impl Dropped {
     pub(super) fn set_retention(&mut self, name: &str, own: Option<u64>, inherits: bool) {
         if let Some(list) = self.lists.get_mut(name) {
             list.keep_millis =
-                own.or(list.keep_millis.filter(|it| inherits && *it > KEEP_MILLIS_DEFAULT));
+                own.or(list.keep_millis.filter(|it| inherits && *it > default_keep_millis(name)));
         }
     }
 
@@ -89,11 +150,14 @@ impl Dropped {
     }
 
     pub(super) fn purge(&mut self, name: &str, as_of: LogIndex) {
-        while let Some(&place) = self.lists.get(name).and_then(|it| it.messages.keys().next())
-            && place.index <= as_of
-        {
-            self.take(name, place);
-            self.totals.deleted += 1;
+        // A reorder buffer has no list, and its name must not pass for one.
+        for name in [name.to_owned(), finished_name(name)].iter().filter(|_| !is_finished(name)) {
+            while let Some(&place) = self.lists.get(name).and_then(|it| it.messages.keys().next())
+                && place.index <= as_of
+            {
+                self.take(name, place);
+                self.totals.deleted += u64::from(!is_finished(name));
+            }
         }
     }
 }
@@ -113,9 +177,13 @@ impl QueueModel {
             DropCause::TimeToLive => RemovalCause::TimeToLive,
             DropCause::MaxDeliveries => RemovalCause::MaxDeliveries,
             DropCause::Rejected => RemovalCause::Rejected,
+            DropCause::Cancelled => RemovalCause::Deleted,
+            DropCause::Completed => RemovalCause::Acknowledged,
             _ => RemovalCause::Purged,
         };
-        self.queues[queue].dropped_total += u64::from(cause != DropCause::IdleQueue);
+        let is_loss =
+            !matches!(cause, DropCause::IdleQueue | DropCause::Cancelled | DropCause::Completed);
+        self.queues[queue].dropped_total += u64::from(is_loss);
         self.remove(queue, position, removal);
         let queue = &self.queues[queue];
         if !self.keeps_dropped() || queue.is_room || queue.is_topic {
@@ -150,8 +218,10 @@ impl QueueModel {
         self.keep(&name, DropCause::Missed, copy);
     }
 
-    fn keep(&mut self, name: &str, cause: DropCause, mut message: QueuedMessage) {
+    pub(super) fn keep(&mut self, name: &str, cause: DropCause, mut message: QueuedMessage) {
+        let is_completed = cause == DropCause::Completed;
         let own = match self.numbers.get(name) {
+            Some(queue) if is_completed => keep_finished_millis(&self.queues[*queue].settings),
             None if cause == DropCause::Missed => {
                 self.dropped.lists.get(name).and_then(|it| it.keep_millis)
             }
@@ -159,9 +229,10 @@ impl QueueModel {
         };
         let (inherits, all) = (self.has_safe_defaults(), &mut self.dropped);
         if own == Some(0) {
-            all.totals.expired += 1;
+            all.totals.expired += u64::from(!is_completed);
             return;
         }
+        let name = &if is_completed { finished_name(name) } else { name.to_owned() };
         (message.ttl, message.pending_ttl, message.pending_cause) = (None, None, None);
         message.arrival = self.now;
         all.place_last.offset += 1;
@@ -187,20 +258,29 @@ impl QueueModel {
     fn next_retention_end(&self) -> Option<(Hlc, &String)> {
         let ends = self.dropped.lists.iter().filter_map(|(name, it)| {
             let since = it.messages.values().next()?.1.arrival.max(it.ages_from);
-            let millis = it.keep_millis.unwrap_or(KEEP_MILLIS_DEFAULT);
+            let millis = it.keep_millis.unwrap_or(default_keep_millis(name));
             Some((if millis == 0 { Hlc::ZERO } else { since.after_millis(millis) }, name))
         });
         ends.min()
     }
 
     fn next_to_evict(&self) -> Option<&String> {
-        let (lists, max) = (self.dropped.lists.iter(), self.pools.state_bytes_max);
-        let used: u64 =
-            lists.clone().map(|it| weight::QUEUE_OVERHEAD_BYTES + it.1.memory_bytes).sum();
-        if used > max / 8 || used > max / 64 && used + self.state_bytes_without_sessions() > max {
-            return lists.max_by_key(|it| it.1.memory_bytes).map(|it| it.0);
+        let lists =
+            |finished| self.dropped.lists.iter().filter(move |it| is_finished(it.0) == finished);
+        let used = |finished| {
+            lists(finished).map(|it| weight::QUEUE_OVERHEAD_BYTES + it.1.memory_bytes).sum::<u64>()
+        };
+        let max = self.pools.state_bytes_max;
+        for (finished, share, others) in [(true, 2, used(false)), (false, 8, 0)] {
+            let used = used(finished);
+            if used > max / share
+                || used > max / 64 && used + others + self.state_bytes_without_sessions() > max
+            {
+                return lists(finished).max_by_key(|it| it.1.memory_bytes).map(|it| it.0);
+            }
         }
-        self.dropped.disk_bytes_target.and(lists.max_by_key(|it| it.1.disk_bytes)).map(|it| it.0)
+        let largest = |finished| lists(finished).max_by_key(|it| it.1.disk_bytes);
+        self.dropped.disk_bytes_target.and(largest(true).or(largest(false))).map(|it| it.0)
     }
 
     pub(super) fn discard_due_dropped(&mut self) {
@@ -217,6 +297,12 @@ impl QueueModel {
                 continue;
             }
             let first = *list.messages.keys().next().expect("no list is empty");
+            if is_finished(&name) {
+                list.evicted_jobs += u64::from(!is_expired);
+                let position = list.messages[&first].1.receipt.position;
+                self.dropped.erase_job(&name, position);
+                continue;
+            }
             self.dropped.take(&name, first);
             self.dropped.totals.expired += u64::from(is_expired);
             self.dropped.totals.evicted += u64::from(!is_expired);
@@ -240,7 +326,11 @@ impl QueueModel {
             let times = filter.since_millis.unwrap_or(0)..filter.until_millis.unwrap_or(u64::MAX);
             let is_match = filter.cause.is_none_or(|it| it == cause)
                 && filter.id.is_none_or(|it| it == message.name.0)
-                && times.contains(&millis);
+                && times.contains(&millis)
+                && (cause != DropCause::Cancelled
+                    || restore.is_none()
+                    || filter.cause.is_some()
+                    || filter.id.is_some());
             let restore = restore.filter(|_| is_match);
             let is_over = examined == MOVES_PER_ENTRY_MAX.get()
                 || restore.is_some_and(|it| it.1 as u64 == progress.count);
@@ -269,8 +359,12 @@ impl QueueModel {
         message.is_restored = true;
         message.cause = message.cause.filter(|_| message.source.is_some_and(|it| it != queue));
         let (position, due) = (message.receipt.position, message.dropped_due.take());
+        let is_dead_letter = message.cause.is_some();
         self.letters.insert(position, self.place_next);
         self.append_moved(queue, message, true);
+        if !is_dead_letter {
+            self.adopt(queue, position);
+        }
         if let Some(until) = due.filter(|due| *due > self.now) {
             self.set_holder(queue, position, HoldState::Delay { until });
         }
@@ -286,9 +380,10 @@ impl QueueModel {
             Some(Outcome::DroppedStatus(it)) => Some((it.kept, it.totals)),
             _ => None,
         };
-        let expected = (self.dropped.messages().count() as u64, self.dropped.totals);
+        let kept = self.dropped.all().filter(|it| it.1 != DropCause::Completed).count();
+        let expected = (kept as u64, self.dropped.totals);
         compare("dropped messages", "all queues", self.keeps_dropped().then_some(expected), found)?;
-        for (name, list) in &self.dropped.lists {
+        for (name, list) in self.dropped.lists.iter().filter(|it| !is_finished(it.0)) {
             let (mut rest, mut found) = (Some(DroppedFilter::default()), Vec::new());
             while let Some(filter) = rest.map(Box::new)
                 && let Some(Outcome::Dropped(page)) =

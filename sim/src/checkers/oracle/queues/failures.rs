@@ -6,6 +6,7 @@ use crate::checkers::coverage::pairs::Transition;
 use engine::ids::{MessageId, Position};
 use engine::limits::REASON_BYTES_WHEN_FULL_MAX;
 use queues::{Failure, FailureCause, LeaseRef, Refusal, RemovalCause, Settled, Settlement};
+use std::sync::Arc;
 
 impl QueueModel {
     /// Ends a delivery that has failed. Without a delay, the queue's back-off applies.
@@ -87,8 +88,9 @@ impl QueueModel {
             if let Err(refused) = self.lease_to_settle(queue, *held, how) {
                 return refused;
             }
-            let reason = (!reason.is_empty()).then(|| reason.as_str().into());
+            let reason: Option<Arc<str>> = (!reason.is_empty()).then(|| reason.as_str().into());
             match how {
+                _ if self.end_attempt(queue, held.position, Some(how), reason.clone()) => {}
                 Settlement::Release { delay_millis } => {
                     self.fail(queue, held.position, delay_millis, FailureCause::Nacked { reason })
                 }
@@ -158,6 +160,7 @@ impl QueueModel {
         let message = self.message_mut(from, position);
         (message.attempts, message.first_delivered) = (0, None);
         self.move_to_end(from, position, to, None);
+        self.adopt(to, position);
     }
 
     /// Why the message with this id in a queue became a dead letter, in the terms of level 8.

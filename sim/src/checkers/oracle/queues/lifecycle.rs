@@ -1,6 +1,7 @@
 //! Queue-level operations of the reference model: settings, deletion and redrives.
 
 use super::QueueModel;
+use super::dropped::{finished_name, keep_finished_millis};
 use super::queue::{Queue, QueueNumber, REORDER_PREFIX};
 use engine::hlc::Hlc;
 use engine::ids::Position;
@@ -47,6 +48,8 @@ impl QueueModel {
         let Queue { name, settings: old, .. } = &self.queues[queue];
         let inherits = self.has_safe_defaults() && old.keep_dropped_millis.is_none();
         self.dropped.set_retention(name, settings.keep_dropped_millis, inherits);
+        let inherits = keep_finished_millis(old).is_none();
+        self.dropped.set_retention(&finished_name(name), keep_finished_millis(settings), inherits);
         self.queues[queue].set_retention(&settings.retention);
         self.queues[queue].settings = settings.clone();
         self.register_timer(queue);

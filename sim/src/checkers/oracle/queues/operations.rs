@@ -10,9 +10,9 @@ use engine::ids::{LeaseToken, MessageId, Position};
 use engine::limits::usage::LimitReached;
 use engine::state_machine::CommandContext;
 use queues::{
-    Accepted, Action, CallOptions, FailureCause, Invalid, LeaseRef, Message, Operation, Outcome,
-    OutcomeDetail, Overflow, Precondition, Receipt, Refusal, RemovalCause, Reply, SendOptions,
-    Sent, Settled, Settlement,
+    Accepted, Action, CallOptions, DropCause, FailureCause, Invalid, LeaseRef, Message, Operation,
+    Outcome, OutcomeDetail, Overflow, Precondition, Receipt, Refusal, RemovalCause, Reply,
+    SendOptions, Sent, Settled, Settlement,
 };
 
 /// The size of an encoded send operation's header, which precedes its message count.
@@ -58,9 +58,19 @@ fn needs_level_10(Operation { action, options, .. }: &Operation) -> bool {
 }
 
 fn needs_level_11(Operation { action, options, .. }: &Operation) -> bool {
+    let is_new =
+        |it: Option<DropCause>| matches!(it, Some(DropCause::Missed | DropCause::Cancelled));
     options.consent.is_some()
+        || options.resets >> 7 != 0
+        || matches!(action, Action::ReceiveAs { .. } | Action::Note(..) | Action::Cancel(_))
+        || matches!(action, Action::Send(all) if all.iter().any(|it| it.1.track))
+        || matches!(action, Action::RestoreDropped { filter, .. } | Action::DiscardDropped(filter) if is_new(filter.cause))
         || matches!(action, Action::Settle(all) if all.iter().any(|it| matches!(it.1, Settlement::Defer { .. })))
-        || matches!(action, Action::Create(it) | Action::Update(it) if it.overflow == Overflow::DropOldest)
+        || matches!(action, Action::Create(it) | Action::Update(it) if it.overflow == Overflow::DropOldest || it.keep_finished_millis.is_some())
+}
+
+fn is_receive(action: &Action) -> bool {
+    matches!(action, Action::Receive { .. } | Action::ReceiveAs { .. })
 }
 
 /// The outcome of an operation that has no effect.
@@ -93,7 +103,7 @@ impl QueueModel {
             return Outcome::Refused(Refusal::DateTooFar).to_reply();
         }
         let mut details = Vec::new();
-        let call = options.once.filter(|_| !matches!(action, Action::Receive { .. }));
+        let call = options.once.filter(|_| !is_receive(action));
         let call = call.map(|call| (CallScope::Queue(name.clone()), call));
         let outcome = self.once(call, |model| model.try_perform(context, operation, &mut details));
         details.retain(|_| options.is_detailed);
@@ -117,7 +127,7 @@ impl QueueModel {
             self.check_revision(queue?, *precondition)?;
         }
         self.check_consent(operation)?;
-        if options.once.is_some() && !matches!(action, Action::Receive { .. }) {
+        if options.once.is_some() && !is_receive(action) {
             self.admit_call(matches!(action, Action::Purge | Action::Delete))?;
         }
         Ok(match action {
@@ -141,6 +151,18 @@ impl QueueModel {
                     self.receive_idempotently(name, (*max, *mode), options.once)?;
                 outcome
             }
+            Action::ReceiveAs { max, mode, worker } => {
+                self.worker = Some(worker.as_str().into());
+                let received = self.receive_idempotently(name, (*max, *mode), options.once);
+                self.worker = None;
+                let outcome;
+                (outcome, *details) = received?;
+                outcome
+            }
+            Action::Note(held, note) => Outcome::Settled(vec![
+                queue.map_or(Settled::Gone, |it| self.add_note(it, *held, note)),
+            ]),
+            Action::Cancel(job) => self.cancel(name, job, as_of)?,
             Action::Settle(all) => {
                 let settle =
                     |&(held, how)| queue.map_or(Settled::Gone, |it| self.settle_one(it, held, how));
@@ -358,6 +380,8 @@ impl QueueModel {
         let takes_any = !is_grouped && matches!(how, Settlement::Remove | Settlement::Hide { .. });
         let is_too_late =
             matches!(how, Settlement::Return | Settlement::Defer { .. }) && message.is_seen;
+        let extends = matches!(how, Settlement::Extend { .. } | Settlement::Hide { millis: 1.. });
+        let is_too_late = is_too_late || extends && self.is_cancelling(queue, held.position);
         last.filter(|last| (takes_any || *last == held.token) && !is_too_late)
             .ok_or(Settled::Expired)
     }
@@ -374,6 +398,7 @@ impl QueueModel {
             Err(refused) => return refused,
         };
         match how {
+            _ if self.end_attempt(queue, position, Some(how), None) => {}
             Settlement::Acknowledge | Settlement::Remove => {
                 self.remove(queue, position, RemovalCause::Acknowledged)
             }

@@ -1,5 +1,6 @@
 //! One queue of the reference model: its messages in order, their leases and delays, and which of them a receive gets.
 
+use super::job::Job;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
 use engine::limits::usage::weight;
@@ -88,6 +89,7 @@ pub(super) struct QueuedMessage {
     pub(super) dropped_due: Option<Hlc>,
     /// The UTC time at which that delay ends, if a date has set it.
     pub(super) date: Option<Hlc>,
+    pub(super) job: Option<Box<Job>>,
 }
 
 impl QueuedMessage {
@@ -126,6 +128,7 @@ impl QueuedMessage {
             is_undated_copy: false,
             dropped_due: None,
             date: None,
+            job: None,
         }
     }
 
@@ -166,6 +169,7 @@ impl QueuedMessage {
                 * weight::PENDING_COPIES_OVERHEAD_BYTES
             + self.owed_count * weight::PENDING_COPY_BYTES
             + u64::from(self.dropped_due.is_some()) * weight::DROPPED_DELAY_BYTES
+            + self.job.as_ref().map_or(0, |it| it.bytes())
     }
 }
 

@@ -3,6 +3,7 @@
 //! A copy is a message like any other, which also names its origin. Next: `routing` for the queues that get one.
 
 use super::commands::{encoded_len, length_prefixed_len, varint_len};
+use super::job::Job;
 use super::journal::MessageChange;
 use super::operations::{Refused, options_len};
 use super::queue::{HoldState, QueueNumber, QueuedMessage, REORDER_PREFIX};
@@ -15,19 +16,19 @@ use engine::limits::bounds::{COMMAND_WORK_MAX, ENTRY_WORK_MAX};
 use engine::state_machine::CommandContext;
 use engine::wire;
 use queues::{
-    Accepted, FilterChoice, Origin, Outcome, Precondition, Published, Put, Receipt, Refusal, Sent,
-    Settled, Settlement, Transaction,
+    Accepted, FilterChoice, Origin, Outcome, Precondition, Published, Put, Receipt, Refusal,
+    SendOptions, Sent, Settled, Settlement, Transaction,
 };
 
 /// The offset in the position of a log entry's first copy.
 const COPY_OFFSET_FIRST: u32 = 1 << 25;
 
 /// The encoded size of what precedes a transaction's messages.
-fn head_len(Transaction { settle, put, once, .. }: &Transaction) -> u32 {
+fn head_len(Transaction { settle, put, once, results, .. }: &Transaction) -> u32 {
     let each = settle.iter().map(|(queue, held, how)| {
         length_prefixed_len(queue.len()) + wire::encode(&(held, how)).len()
     });
-    let counts = varint_len(put.len() as u64) + varint_len(settle.len() as u64);
+    let counts = varint_len((put.len() + results.len()) as u64) + varint_len(settle.len() as u64);
     (2 + counts + each.sum::<usize>() + 1 + once.map_or(0, |call| call.0.len())) as u32
 }
 
@@ -39,8 +40,15 @@ fn tail_len(Put { options, precondition, publish, .. }: &Put) -> u32 {
         (options.priority > 0).then_some(1),
         options.ttl_millis.map(varint_len),
         publish.iter().any(|it| it.is_body_unreadable).then_some(0),
+        options.track.then_some(0),
     ];
     options_len(options) + 1 + terms.into_iter().flatten().map(|len| 1 + len as u32).sum::<u32>()
+}
+
+pub(super) fn needs_level_11(it: &Transaction) -> bool {
+    it.settle.iter().any(|it| matches!(it.2, Settlement::Defer { .. }))
+        || it.put.iter().any(|it| it.options.track)
+        || !it.results.is_empty()
 }
 
 impl QueueModel {
@@ -50,11 +58,25 @@ impl QueueModel {
         transaction: &Transaction,
     ) -> Result<Outcome, Refused> {
         let routes = self.check_transaction(transaction)?;
-        for (queue, held, how) in &transaction.settle {
+        let puts = transaction.put.iter().map(|it| encoded_len(&it.message) + tail_len(it));
+        let mut offset = context.offset + head_len(transaction) + puts.sum::<u32>();
+        for (at, (queue, held, how)) in (0..).zip(&transaction.settle) {
             if !transaction.put.is_empty() {
                 self.note_transition(self.numbers[queue], held.position, Transition::Transacted);
             }
             assert_eq!(self.settle_one(self.numbers[queue], *held, *how), Settled::Done);
+            if let Some((_, result)) = transaction.results.iter().find(|it| it.0 == at) {
+                let position = Position { index: context.index, offset };
+                let receipt = Receipt { position, term: context.term, stamp: self.now };
+                let (len, plain) = (encoded_len(result), SendOptions::default());
+                offset += len + options_len(&plain) + 2 + varint_len(at.into()) as u32;
+                let name = (result.id, Some(self.numbers[queue]));
+                self.store_result(
+                    queue,
+                    held.position,
+                    QueuedMessage::new(name, receipt, len, &plain),
+                );
+            }
         }
         let mut offset = context.offset + head_len(transaction);
         let store = |(put, route): (&Put, Option<Route>)| {
@@ -306,6 +328,7 @@ impl QueueModel {
         copy.group =
             copy.group.filter(|_| it.settings.grouped || it.is_topic || self.has_contract());
         let until = due.unwrap_or(self.now.after_millis(it.settings.copy_delay_millis));
+        copy.job = self.tracks_all(queue).then(|| Job::new(&it.name, None, None));
         self.letters.insert(position, place);
         self.insert(queue, place, copy);
         if until > self.now {

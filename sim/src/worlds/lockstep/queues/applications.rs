@@ -505,6 +505,11 @@ fn decode(reply: &Reply, bodies: &[Bytes]) -> Answer {
         Outcome::Described(it) => Answer::of_info(&it.info),
         Outcome::Dropped(page) => Answer::of_dropped(messages, page.rest),
         Outcome::DroppedStatus(it) => Answer::of_discards(&it),
+        Outcome::Jobs(page) => page.jobs.first().map_or(Answer::Refused, |it| {
+            Answer::of_record(it, messages.map(|it| it.body).nth(1).as_deref())
+        }),
+        Outcome::Cancelled(_, state) => Answer::of_job(state.name(), None),
+        Outcome::EvictedJobs(total, _) => Answer::Done(total),
         Outcome::Flow(it) => Answer::of_flow(&it),
         Outcome::Topic(it) => Answer::Done(it.info.replaying),
         Outcome::Schedules(all) => {

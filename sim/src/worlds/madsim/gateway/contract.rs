@@ -11,8 +11,9 @@ use client::{Handle, Hlc};
 use engine::probes::Probe;
 use madsim::time::timeout;
 use queues::{
-    Action, Message, Overflow, QueueSettings, ReceiveMode, Refusal, ScheduleAction, SeekTo,
-    SendOptions, Settlement, SubscriptionSettings, TopicAction, Transaction,
+    Action, JobNote, JobRef, Message, Overflow, QueueSettings, ReceiveMode, Refusal,
+    ScheduleAction, SeekTo, SendOptions, Settlement, SubscriptionSettings, TopicAction,
+    Transaction,
 };
 use serde_json::{Value, json};
 use std::cell::RefCell;
@@ -58,6 +59,7 @@ impl Broker for Http {
             | Request::Browse(_)
             | Request::Dropped(..)
             | Request::Discards
+            | Request::EvictedJobs
             | Request::Timeline => {
                 return self.native.call(request);
             }
@@ -70,6 +72,13 @@ impl Broker for Http {
             Request::Count(name) | Request::Flow(name) => bare("GET", format!("/queues/{name}")),
             Request::Ticks { queue, schedule } => {
                 bare("GET", format!("/queues/{queue}/schedules/{schedule}"))
+            }
+            Request::Job { queue, job, wait_ms } => {
+                let wait = (*wait_ms).min(400);
+                bare(
+                    "GET",
+                    job_target(&format!("/queues/{queue}"), job, "") + &format!("&wait={wait}ms"),
+                )
             }
             Request::Replaying(name) => bare("GET", format!("/topics/{name}")),
         };
@@ -112,6 +121,14 @@ fn bare(method: &'static str, target: String) -> http::Request {
     http::Request::new(method, target, String::new())
 }
 
+fn job_target(path: &str, job: &JobRef, rest: &str) -> String {
+    match job {
+        JobRef::Key { key, .. } => format!("{path}/jobs/{key}{rest}?by=key"),
+        JobRef::Id(id) => format!("{path}/jobs/{id}{rest}?by=id"),
+        other => unreachable!("no application asks for {other:?}"),
+    }
+}
+
 fn with_json(method: &'static str, target: impl Into<String>, body: &Value) -> http::Request {
     http::Request::new(method, target, body.to_string())
 }
@@ -136,6 +153,7 @@ fn message_json(message: &Message, options: &SendOptions) -> Value {
         "priority": Some(options.priority).filter(|it| *it > 0),
         "key": options.key.as_ref().map(|it| &it.0),
         "key_window": options.key.as_ref().map(|it| format!("{}ms", it.1)),
+        "track": options.track.then_some(true),
         "ttl": options.ttl_millis.map(|it| format!("{it}ms")),
     })
 }
@@ -148,13 +166,21 @@ fn send(path: &str, mut messages: Vec<Value>) -> http::Request {
     http::Request::new("POST", format!("{path}/messages?{}", query(one)), body)
 }
 
-fn commit(Transaction { settle, put, .. }: &Transaction) -> http::Request {
+fn commit(Transaction { settle, put, results, .. }: &Transaction) -> http::Request {
     let mut messages = Vec::from_iter(put.iter().map(|it| message_json(&it.message, &it.options)));
     if settle.is_empty() && put.iter().all(|it| it.message.to == put[0].message.to) {
         return send(&format!("/topics/{}", put[0].message.to), messages);
     }
     for (value, it) in messages.iter_mut().zip(put) {
         value[if it.publish.is_some() { "topic" } else { "queue" }] = it.message.to.as_str().into();
+    }
+    if let ([(queue, lease, _)], [(_, result)], []) = (&settle[..], &results[..], &put[..]) {
+        let target = format!("/queues/{queue}/complete?handle={}", Handle(*lease));
+        return http::Request::new(
+            "POST",
+            target,
+            String::from_utf8_lossy(&result.body).into_owned(),
+        );
     }
     let settle =
         Value::from_iter(settle.iter().map(
@@ -177,6 +203,8 @@ fn settings_json(it: &QueueSettings) -> Value {
         "dead_letter": it.retention.dead_letter,
         "share_bytes": it.share_bytes,
         "abandon_after_ms": it.abandon_after_millis,
+        "keep_dropped_ms": it.keep_dropped_millis,
+        "keep_finished_ms": it.keep_finished_millis,
     })
 }
 
@@ -212,7 +240,14 @@ fn on_queue(path: &str, action: &Action) -> http::Request {
             ScheduleAction::Resume => post(format!("schedules/{name}/resume")),
             _ => bare("DELETE", format!("{path}/schedules/{name}")),
         },
-        Action::RestoreDropped { .. } => post("dropped/restore".into()),
+        Action::RestoreDropped { filter, .. } => post(format!(
+            "dropped/restore?{}",
+            query(&json!({"cause": filter.cause.map(|it| it.name())}))
+        )),
+        Action::Note(lease, JobNote::Progress(text)) => {
+            post(format!("extend?handle={}&lease=2s&progress={text}", Handle(*lease)))
+        }
+        Action::Cancel(job) => bare("POST", job_target(path, job, "/cancel")),
         Action::DiscardDropped(_) => post("dropped/discard".into()),
         Action::Purge => post("purge".into()),
         Action::Delete => bare("DELETE", path.into()),
@@ -296,6 +331,11 @@ fn decode(request: &Request, response: &Response) -> Answer {
                     .and_then(|all| all.iter().map(delivery).collect())
                     .expect("deliveries"),
             )
+        }
+        Request::Job { .. } | Request::Queue(_, Action::Cancel(_)) => {
+            let has_result = body.get("result_omitted") == Some(&Value::Null);
+            let result = has_result.then(|| body["result"].as_str().map(str::as_bytes));
+            Answer::of_job(body["state"].as_str().expect("a state"), result)
         }
         Request::Count(_) => {
             let [entered, available, leased, delayed, dead_lettered] =

@@ -18,7 +18,7 @@ use queues::{
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-pub(super) const CHAPTERS: usize = 10;
+pub(super) const CHAPTERS: usize = 11;
 
 pub(super) async fn run(
     chapter: usize,
@@ -37,11 +37,12 @@ pub(super) async fn run(
         6 => long_polls(client, name).await,
         7 => scheduled_jobs(client, name).await,
         8 => dropped_messages(client, name).await,
+        9 => super::jobs::run(client, name).await,
         _ => operating(cluster, client, name, NodeId(node)).await,
     }
 }
 
-fn check<T: PartialEq + Debug>(call: &str, expected: T, actual: T) -> Result<(), Stop> {
+pub(super) fn check<T: PartialEq + Debug>(call: &str, expected: T, actual: T) -> Result<(), Stop> {
     if expected == actual {
         Ok(())
     } else {
@@ -50,7 +51,7 @@ fn check<T: PartialEq + Debug>(call: &str, expected: T, actual: T) -> Result<(),
 }
 
 /// Like [`check`], for a result that a fault may change for a while.
-fn check_without_faults<T: PartialEq + Debug>(
+pub(super) fn check_without_faults<T: PartialEq + Debug>(
     call: &str,
     expected: T,
     actual: T,

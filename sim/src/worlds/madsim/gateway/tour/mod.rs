@@ -4,6 +4,7 @@
 //! that it got has to be right. After the faults, chapters have to reach their end. In a secured cluster a request comes
 //! from a user who has only its permission, after one who has all others was refused. Next: `script` and `library`.
 
+mod jobs;
 mod library;
 mod script;
 
