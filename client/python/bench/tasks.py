@@ -1,8 +1,8 @@
 """Compares task workers of two processes on running three-node clusters; see docs/reference/measurements.md.
 
-    python tasks.py POSTHASTE_HOST:PORT RABBITMQ_HOST:PORT
+    python tasks.py POSTHASTE_HOST:PORT RABBITMQ_HOST:PORT VALKEY_HOST:PORT
 
-Needs celery and dramatiq[rabbitmq]. Each pass drains a backlog of empty tasks with each system in turn.
+Needs celery[redis] and dramatiq[rabbitmq]. Each pass drains a backlog of empty tasks with each system in turn.
 """
 
 # mypy: disable-error-code="import-not-found, import-untyped", allow-subclassing-any
@@ -25,30 +25,38 @@ PASSES = 3
 CELERY = "celery -A tasks:app worker -c 2 --without-gossip --without-mingle --without-heartbeat"
 WORKERS = {
     "posthaste": "posthaste worker tasks:app --processes 2",
+    "posthaste, with results": "posthaste worker tasks:app --processes 2",
     "celery": CELERY,
+    "celery, with results": CELERY,
     "celery, prefetching 256": CELERY + " --prefetch-multiplier 128",
     "dramatiq": "dramatiq tasks:app --processes 2",
 }
 
 
-def job() -> None:
-    os.write(progress, b".")
+def job() -> int:
+    return os.write(progress, b".")
 
 
-def declare(system: str, address: str, queue: str) -> tuple[Any, Callable[[], object]]:
+def discard() -> None:
+    """Dramatiq logs a warning for each result that it has no backend for."""
+    job()
+
+
+def declare(system: str, address: str, queue: str, results: str = "") -> tuple[Any, Callable[[], object]]:
     """The system's app, and a function that sends a task. All acknowledge a task after it has run."""
     app: Any
     if system == "posthaste":
         import posthaste
 
         app = posthaste.App(address)
-        return app, app.task(job, queue=queue).send
+        return app, app.task(job, queue=queue, track=bool(results)).send
     if system == "celery":
         import celery
 
         app = celery.Celery(broker=f"amqp://{address}", broker_transport_options={"confirm_publish": True})
         app.conf.update(task_default_queue=queue, task_default_queue_type="quorum", task_acks_late=True)
-        app.conf.update(task_ignore_result=True, worker_enable_remote_control=False)
+        app.conf.update(task_ignore_result=not results, worker_enable_remote_control=False)
+        app.conf.update(result_backend=f"redis://{results}" if results else None)
         return app, app.task(job).delay
     import dramatiq
     from dramatiq.brokers.rabbitmq import RabbitmqBroker
@@ -58,7 +66,7 @@ def declare(system: str, address: str, queue: str) -> tuple[Any, Callable[[], ob
             return super()._build_queue_arguments(queue_name) | {"x-queue-type": "quorum"}
 
     app = QuorumBroker(url=f"amqp://{address}", confirm_delivery=True)
-    return app, dramatiq.actor(job, broker=app, queue_name=queue).send
+    return app, dramatiq.actor(discard, broker=app, queue_name=queue).send
 
 
 def fill() -> None:
@@ -67,9 +75,9 @@ def fill() -> None:
         list(pool.map(lambda _: send(), range(TASKS - 1)))
 
 
-def measure(command: list[str], address: str) -> float:
+def measure(command: list[str], address: str, results: str) -> float:
     with tempfile.NamedTemporaryFile() as file:
-        os.environ.update(BENCH=f"{command[0]} {address} bench-{uuid.uuid4()}", BENCH_PROGRESS=file.name)
+        os.environ.update(BENCH=f"{command[0]} {address} bench-{uuid.uuid4()} {results}", BENCH_PROGRESS=file.name)
         subprocess.check_call([sys.executable, "-c", "import tasks; tasks.fill()"])
         times = []
         with subprocess.Popen([sys.executable, "-m", *command], stdout=sys.stderr) as worker:
@@ -83,19 +91,20 @@ def measure(command: list[str], address: str) -> float:
     return (last - first) / (ended - began)
 
 
-def main(ours: str, rabbitmq: str) -> None:
+def main(ours: str, rabbitmq: str, valkey: str) -> None:
     os.chdir(Path(__file__).parent)
     rates: dict[str, list[float]] = {name: [] for name in WORKERS}
     for _ in range(PASSES):
         for name, command in WORKERS.items():
-            rates[name].append(measure(command.split(), ours if name == "posthaste" else rabbitmq))
+            address = ours if name.startswith("posthaste") else rabbitmq
+            rates[name].append(measure(command.split(), address, valkey if name.endswith("results") else ""))
             print(f"{name}: {rates[name][-1]:.0f}", flush=True)
     for name, found in rates.items():
         print(f"{name}: {statistics.median(found):.0f} ({min(found):.0f} to {max(found):.0f}) tasks a second")
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:]) if len(sys.argv) == 3 else sys.exit(__doc__)
+    main(*sys.argv[1:]) if len(sys.argv) == 4 else sys.exit(__doc__)
 else:
     progress = os.open(os.environ["BENCH_PROGRESS"], os.O_WRONLY | os.O_APPEND)
     app, send = declare(*os.environ["BENCH"].split())
