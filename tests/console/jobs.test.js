@@ -17,7 +17,7 @@ const run = promisify(execFile);
 
 /** Gives a queue a job in each state. Each has its state as its key. */
 async function fill(queue) {
-  const post = (rest, body) => cluster.call(`POST /queues/${queue}/${rest}`, body);
+  const post = (rest, body) => cluster.call(`POST /queues/${queue}/${rest.replaceAll(" ", "%20")}`, body);
   const receive = async () => (await post("receive?lease=1h&worker=mail-7f9c:4121")).messages[0].handle;
   await cluster.create(queue, { keep_finished: "7d", max_deliveries: 2, dead_letter: `${queue}-dead` });
   for (const key of ["completed", "failed", "running", "cancelled", "waiting"]) await post(`messages?key=${key}`, `{"order": "${key}"}`);

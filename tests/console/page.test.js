@@ -47,7 +47,7 @@ test("markup and script in a body, a header, a sender and a queue's name stay te
   await cluster.bury(encodeURIComponent(markup), "dead");
   await cluster.call(`POST /queues/${encodeURIComponent(markup)}/batch`, { messages });
   const page = await open(t, cluster.url);
-  await page.getByRole("link", { name: markup, exact: true }).click();
+  await page.locator("tbody").getByRole("link", { name: markup, exact: true }).click();
   for (const text of ["onerror", "1234", "binary"]) await openRow(page, text);
   const json = '{\n  "n": 12345678901234567890,\n  "a": [\n    "<b>,",\n    {}\n  ]\n}';
   await lists(page, "pre", [markup, json, `0000  ${"ff 00 41".padEnd(47)}  ..A`]);
