@@ -36,7 +36,7 @@ for (const [name, options] of Object.entries({ wide: {}, narrow: PHONE })) {
     await says(page, "#settings", /1 completed job, back to/);
     await page.getByText("Jobs", { exact: true }).click();
     await lists(page, "#jobs .tag", ["delayed", "waiting", "cancelled", "running", "failed", "completed"]);
-    await lists(page, "#jobs .cause", ["3 of 8", "no such address"]);
+    await lists(page, "#jobs .cause:visible", ["3 of 8", "no such address"]);
     await page.locator("#jobs .message summary", { hasText: "completed" }).click();
     await says(page, "#jobs .details", /Attempt 1\s+.* on mail-7f9c:4121, for .*did not answer\s+Attempt 2.*Completed.*"sent": true/s);
     await isTidy(page);

@@ -47,7 +47,7 @@ test("any bytes and any queue name survive", async () => {
     await call(`POST /queues/${segment}/messages`, Buffer.from([255, 0]));
     await call(`POST /queues/${segment}/batch`, { messages: [{ body_base64: "/wA=" }] });
     const got = await cluster.receive(segment, "take&max=9");
-    assert.deepEqual(got.map((it) => [it.queue, it.body_base64, it.handle]), Array(2).fill([name, "/wA=", undefined]));
+    assert.deepEqual(got.map((it) => [it.queue, it.body_base64, it.leased_until_millis]), Array(2).fill([name, "/wA=", undefined]));
   }
 });
 
