@@ -52,7 +52,7 @@ pub(super) fn draw(run: &Run, seed: u64) -> Request {
             Action::ReceiveAs { max: 2, mode, worker: "w".repeat(stream.pick(&[1, 64])) }
         }
         2 => {
-            let (held, text) = (settlement(stream, run).0, "n".repeat(stream.pick(&[1, 128])));
+            let (held, text) = (settlement(stream, run).0, "n".repeat(stream.pick(&[0, 1, 128])));
             queue = holder(run, held).unwrap_or(queue);
             let note = if stream.one_in(2) {
                 JobNote::Progress(text)

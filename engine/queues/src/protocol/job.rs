@@ -141,7 +141,7 @@ impl AttemptOutcome {
     }
 }
 
-/// What a consumer tells about its attempt, in up to 128 bytes. The next attempt starts without it.
+/// What a consumer tells about its attempt, in up to 128 bytes. An empty text erases it, as does the next attempt.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum JobNote {

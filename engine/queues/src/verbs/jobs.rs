@@ -161,15 +161,13 @@ impl State {
             Ok((slot, _)) => slot,
             Err(refused) => return refused,
         };
+        let (JobNote::Progress(text) | JobNote::ResultOmitted(text)) = note;
+        let text = (!text.is_empty()).then(|| Arc::from(&**text));
         match note {
             _ if !self.is_job_at_home(slot) => {}
             JobNote::Progress(_) if self.is_state_full() => {}
-            JobNote::Progress(text) => {
-                self.change_job(slot, |it| it.progress = Some((**text).into()))
-            }
-            JobNote::ResultOmitted(text) => {
-                self.change_job(slot, |it| it.result_omitted = Some((**text).into()));
-            }
+            JobNote::Progress(_) => self.change_job(slot, |it| it.progress = text),
+            JobNote::ResultOmitted(_) => self.change_job(slot, |it| it.result_omitted = text),
         }
         Settled::Done
     }

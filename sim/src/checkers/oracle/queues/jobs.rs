@@ -123,9 +123,10 @@ impl QueueModel {
             return refused;
         }
         let has_room = self.check_state_size_limit().is_ok();
+        let stored = |text: &str| (!text.is_empty()).then(|| text.into());
         self.change_job(queue, held.position, |job| match note {
-            JobNote::Progress(text) if has_room => job.progress = Some(text.as_str().into()),
-            JobNote::ResultOmitted(text) => job.result_omitted = Some(text.as_str().into()),
+            JobNote::Progress(text) if has_room => job.progress = stored(text),
+            JobNote::ResultOmitted(text) => job.result_omitted = stored(text),
             _ => {}
         });
         Settled::Done
