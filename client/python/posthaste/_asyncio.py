@@ -117,7 +117,7 @@ class AsyncQueue:
         return await result_of((await self._queue()).get(id))
 
     async def remove(self, id: UUID | str) -> bool:
-        """Deletes the message with this id, which cancels its job. Returns whether there was one."""
+        """Deletes the message with this id, unless it has left the queue. Returns whether there was one."""
         return await result_of((await self._queue()).remove(id))
 
     async def complete(self, message: Message, result: Body) -> Settled:

@@ -209,7 +209,7 @@ class Queue:
         return block_on(self._queue().get(id))
 
     def remove(self, id: UUID | str) -> bool:
-        """Deletes the message with this id, which cancels its job. Returns whether there was one."""
+        """Deletes the message with this id, unless it has left the queue. Returns whether there was one."""
         return block_on(self._queue().remove(id))
 
     def complete(self, message: Message, result: Body) -> Settled:

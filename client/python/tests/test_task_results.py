@@ -125,6 +125,29 @@ def test_an_annotation_restores_a_result_also_in_a_test(client):
     assert (job.result(), job.record()["progress"]) == ([Invoice(Decimal("1.10"))], "1")
 
 
+def test_a_result_is_never_that_of_another_task_nor_made_up(client):
+    app = posthaste.App()
+
+    @app.task(queue="jobs")
+    def count() -> int:
+        return 1
+
+    @app.task(queue="jobs")
+    def mail() -> str | None:
+        return None
+
+    counted, mailed, queue = count.send(), mail.send(), client.queue("jobs")
+    foreign = mail.find(counted.id)
+    assert foreign.record() is None
+    for call in foreign.cancel, foreign.result, lambda: asyncio.run(foreign.cancel_async()):
+        with pytest.raises(posthaste.NotFoundError):
+            call()
+    queue.ack(*queue.receive(2))
+    assert (queue.remove(mailed.id), mailed.result()) == (False, None)
+    with pytest.raises(posthaste.ResultOmittedError, match="stored no result"):
+        count.find(counted.id).result()
+
+
 def test_any_queue_serves_requests_and_replies(queue):
     first, second = (queue.send(it, track=True, key=it) for it in ("first", "second"))
     [message] = queue.receive()

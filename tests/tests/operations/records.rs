@@ -2,10 +2,11 @@
 
 use super::*;
 use engine::agreement::LEVEL_DROPPED_MESSAGES;
+use engine::limits::REASON_BYTES_WHEN_FULL_MAX;
 use engine::limits::bound::lowered::LoweredBoundsGuard;
 use queues::{
-    AttemptOutcome, CompletedJobs, DropCause, DroppedFilter, JobInfo, JobState, ScheduleAction,
-    ScheduleSettings,
+    AttemptOutcome, CompletedJobs, DropCause, DroppedFilter, JobInfo, JobNote, JobState,
+    ScheduleAction, ScheduleSettings,
 };
 
 impl Subject {
@@ -94,6 +95,65 @@ fn completed_jobs_yield_to_live_and_dropped_messages() {
     it.queues.wait(1);
     assert!(it.completed().kept < few.kept / 2);
     assert_eq!((it.state(0), it.status().totals.evicted), (Some(JobState::Cancelled), 0));
+}
+
+#[test]
+fn the_eviction_of_a_cancelled_job_is_no_loss() {
+    let _lowered = LoweredBoundsGuard::new([("STATE_BYTES_MAX", 64 << 10)]);
+    let mut it = Subject::with(|_| {});
+    for number in 0..20 {
+        it.send(plain().tracked());
+        it.cancel(number);
+    }
+    it.queues.wait(1);
+    assert_eq!((it.state(0), it.queues.feeder.machine.recent_losses().count()), (None, 0));
+}
+
+#[test]
+fn an_empty_note_erases_the_last() {
+    let mut it = Subject::with(|_| {});
+    it.send(plain().tracked());
+    let held = it.receive(1).1[0];
+    for text in ["half", ""] {
+        it.act("q", Action::Note(held, JobNote::Progress(text.into())));
+        it.act("q", Action::Note(held, JobNote::ResultOmitted(text.into())));
+    }
+    it.acknowledge(held);
+    assert_eq!(it.record(0).map(|it| (it.progress, it.result_omitted)), Some((None, None)));
+}
+
+#[test]
+fn retries_add_nothing_to_the_records_of_a_queue_beyond_its_quota() {
+    let mut it = Subject::with(|it| it.share_bytes = Some(8 << 10));
+    it.send_each(vec![plain().tracked(); 12]);
+    for _ in 0..5 {
+        let (leases, reason) = (it.receive(12).1, "e".repeat(500));
+        it.act("q", Action::Nack { leases, delay_millis: 0, reason });
+    }
+    let attempts = it.record(0).expect("it waits").attempts;
+    let found =
+        Vec::from_iter(attempts.iter().map(|it| (it.number, it.error.as_ref().map(|it| it.len()))));
+    assert_eq!(found, [(5, Some(REASON_BYTES_WHEN_FULL_MAX))]);
+}
+
+#[test]
+fn only_a_discard_by_its_id_erases_a_finished_job() {
+    let mut it = Subject::with(|_| {});
+    it.send_each(vec![plain().tracked(); 2]);
+    let held = it.receive(1).1[0];
+    it.acknowledge(held);
+    it.cancel(1);
+    for number in 0..2 {
+        let (id, mut filter) = (it.sent[number].id, DroppedFilter::default());
+        let removal = queues::Command::Delete { queue: "q".into(), ids: vec![id] };
+        assert_eq!(it.queues.apply(&removal), Reply::Deleted(vec![false]));
+        filter.id = Some(id);
+        for (up_to, is_kept) in [(Some(held.position), true), (None, false)] {
+            filter.up_to = up_to;
+            it.act("q", Action::DiscardDropped(filter.into()));
+            assert_eq!(it.state(number).is_some(), is_kept);
+        }
+    }
 }
 
 #[test]

@@ -28,7 +28,7 @@ from .._types import Duration, SendOptions
 from . import codec
 from .arguments import Parameters, flatten
 from .call import NAME_HEADER, Hook, LossHook, Output, TaskCall, running_call, within
-from .job import Job, SentJob
+from .job import MISSING, Job, SentJob
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -250,6 +250,8 @@ class Task(Generic[P, R]):
         """A handle on the newest call with this id or key, which need not exist."""
         if (id is None) == (key is None):
             raise InvalidArgumentError("give either the id of a call or key=")
+        if not isinstance(key, str | None):
+            raise TypeError(f"`key` must be a str, not {type(key).__name__}")
         return Job()._bind(self._app._connector, self.queue, (id, key, self.name), self._decode_result)
 
     def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> str:
@@ -278,7 +280,9 @@ class Task(Generic[P, R]):
             reason = f"cannot encode the {type(value).__name__} that it returned: {error}"
             return reason.encode(errors="replace").decode()
 
-    def _decode_result(self, result: bytes) -> object:
+    def _decode_result(self, result: bytes | None) -> object:
+        if result is None:
+            return MISSING if self._parameters and self._parameters.excludes_none_as_result() else None
         return self._parameters.restore_result(_decode_plain(result)) if self._parameters else _decode_plain(result)
 
     def _validate(self) -> None:
@@ -320,7 +324,9 @@ class Task(Generic[P, R]):
         return body, self._options | {"headers": call.headers | {NAME_HEADER: self.name}}
 
 
-def _decode_plain(result: bytes) -> object:
+def _decode_plain(result: bytes | None) -> object:
+    if result is None:
+        return None
     return codec.decode(result.decode())
 
 

@@ -81,6 +81,11 @@ class Parameters:
         except Exception as error:
             raise ConversionError(f"the result is not a valid {self._result_annotation}") from error
 
+    def excludes_none_as_result(self) -> bool:
+        kind, _ = _parts(self._result_annotation)
+        open_kinds = (types.NoneType, object, Any, types.UnionType, typing.Union, typing.Annotated, inspect.Signature.empty)
+        return isinstance(kind, type) and kind not in open_kinds
+
     def first_annotation(self) -> object:
         return next(iter(self._annotations.values()), None)
 

@@ -204,13 +204,12 @@ impl State {
                 Probe("a dropped message is evicted for a budget").hit_if(expired.is_none());
                 let totals = &mut self.dropped.ledger.totals;
                 *if expired.is_some() { &mut totals.expired } else { &mut totals.evicted } += 1;
-                if expired.is_none() && !self.legacy.evictions_are_unreported() {
+                let first = self.queues[id].first().expect("it is not empty");
+                let is_wanted = self.messages.drop_cause(first) != Some(DropCause::Cancelled);
+                if expired.is_none() && is_wanted && !self.legacy.evictions_are_unreported() {
                     self.record_loss(id, LossCause::Evicted, 1);
                 }
-                self.remove(
-                    self.queues[id].first().expect("it is not empty"),
-                    RemovalCause::Deleted,
-                );
+                self.remove(first, RemovalCause::Deleted);
             }
             self.recount_dropped();
         }

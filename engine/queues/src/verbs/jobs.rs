@@ -8,7 +8,7 @@ mod reads;
 
 use crate::protocol::accounting::RemovalCause;
 use crate::protocol::dropped::DropCause;
-use crate::protocol::failure::FailureCause;
+use crate::protocol::failure::{FailureCause, truncate_reason};
 use crate::protocol::job::{Attempt, AttemptOutcome, JobNote, JobRef, JobState};
 use crate::protocol::message::LeaseRef;
 use crate::protocol::operation::Settlement;
@@ -21,6 +21,7 @@ use crate::store::job::{ATTEMPTS_STORED_MAX, Job, TaskHash};
 use crate::store::message::{DeadLetter, NO_SLOT, QueueId, QueuedMessage, Slot};
 use alloc::sync::Arc;
 use engine::ids::{LogIndex, MessageId, Position};
+use engine::limits::REASON_BYTES_WHEN_FULL_MAX;
 use engine::state_machine::CommandContext;
 
 impl State {
@@ -71,10 +72,21 @@ impl State {
         self.messages.job(slot).is_some_and(|it| it.cancelled_by.is_some())
     }
 
-    /// On a full cluster the new attempt replaces the last, so that no delivery needs more memory.
+    /// Whether a job's queue had used up its memory quota when the command began.
+    fn is_over_quota(&self, slot: Slot) -> bool {
+        let queue = self.messages[slot].queue;
+        let quota = self.queues[queue].meta.quota_bytes().filter(|_| !self.is_made_up);
+        quota.is_some_and(|max| self.accounts.bytes_of(&self.queues, queue) >= max)
+    }
+
+    fn is_short_of_memory(&self, slot: Slot) -> bool {
+        self.is_state_full() || self.is_over_quota(slot)
+    }
+
+    /// While memory is short the new attempt replaces the last, so that no delivery needs more.
     #[inline(never)]
     pub(super) fn begin_attempt(&mut self, slot: Slot) {
-        let is_full = self.is_state_full();
+        let is_full = self.is_short_of_memory(slot);
         let (started, worker) = (self.now, self.worker.clone().filter(|_| !is_full));
         self.change_job(slot, |job| {
             let number = job.attempts.last().map_or(0, |it| it.number).saturating_add(1);
@@ -99,11 +111,14 @@ impl State {
         error: Option<&Arc<str>>,
     ) -> bool {
         let end = Some((self.now, outcome));
+        let error = error.map(|it| match self.is_over_quota(slot) {
+            true => truncate_reason(it, REASON_BYTES_WHEN_FULL_MAX).into(),
+            false => Arc::clone(it),
+        });
         self.change_job(slot, |job| {
-            job.attempts
-                .last_mut()
-                .into_iter()
-                .for_each(|it| (it.end, it.error) = (end, error.cloned()));
+            if let Some(it) = job.attempts.last_mut() {
+                (it.end, it.error) = (end, error);
+            }
         });
         self.finish_job(slot, outcome == AttemptOutcome::Completed)
     }
@@ -165,7 +180,7 @@ impl State {
         let text = (!text.is_empty()).then(|| Arc::from(&**text));
         match note {
             _ if !self.is_job_at_home(slot) => {}
-            JobNote::Progress(_) if self.is_state_full() => {}
+            JobNote::Progress(_) if self.is_short_of_memory(slot) => {}
             JobNote::Progress(_) => self.change_job(slot, |it| it.progress = text),
             JobNote::ResultOmitted(_) => self.change_job(slot, |it| it.result_omitted = text),
         }
@@ -206,10 +221,18 @@ impl State {
         self.remove(slot, RemovalCause::Deleted);
     }
 
-    /// Erases the newest job with this id, if that has completed.
-    pub(super) fn erase_job_by_id(&mut self, name: &str, id: MessageId) -> bool {
-        let found = self.find_job(name, &JobRef::Id(id), None);
-        let found = found.filter(|slot| self.job_state(*slot) == JobState::Completed);
+    /// Erases the newest job with this id, if that has completed by the place `up_to`.
+    pub(super) fn erase_job_by_id(
+        &mut self,
+        name: &str,
+        id: MessageId,
+        up_to: Option<Position>,
+    ) -> bool {
+        self.messages.work.charge_with_limit(1, 1);
+        let found = self.find_job(name, &JobRef::Id(id), None).filter(|slot| {
+            self.job_state(*slot) == JobState::Completed
+                && up_to.is_none_or(|it| self.messages.queue_position(*slot) <= it)
+        });
         found.inspect(|slot| self.erase_completed_job(*slot)).is_some()
     }
 

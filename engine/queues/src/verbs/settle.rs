@@ -312,7 +312,7 @@ impl State {
         }
     }
 
-    /// Removes messages by id, whatever their state, or else completed jobs. Returns, for each id, whether one was found.
+    /// Removes messages by id, whatever their state. Returns, for each id, whether one was found.
     pub(super) fn remove_by_id(
         &mut self,
         name: &str,
@@ -325,7 +325,6 @@ impl State {
                 .and_then(|queue| self.find_by_id(queue, id))
                 .map(|slot| self.remove(slot, RemovalCause::Deleted))
                 .is_some()
-                || self.erase_job_by_id(name, id)
         };
         ids.map(remove).collect()
     }

@@ -31,7 +31,7 @@ pub(super) enum JobCommand {
     },
     /// Wait until a job is finished, and print its result
     ///
-    /// It exits with 0 if the job has completed, with 5 if it is not found, and otherwise with 7.
+    /// It exits with 0 if the job has completed and no result was omitted, with 5 if it is not found, and otherwise with 7.
     Wait {
         #[command(flatten)]
         name: NameArgs,
@@ -59,7 +59,7 @@ pub(super) struct NameArgs {
     /// Queue that the job was sent to
     queue: String,
     /// Id of its message
-    #[arg(value_parser = parse_id, required_unless_present = "key", conflicts_with_all = ["key", "task"])]
+    #[arg(value_parser = parse_job_id, required_unless_present = "key", conflicts_with_all = ["key", "task"])]
     id: Option<MessageId>,
     /// The newest job with this deduplication key
     #[arg(long)]
@@ -67,6 +67,11 @@ pub(super) struct NameArgs {
     /// With --key, only a call of this task
     #[arg(long, value_name = "NAME", requires = "key")]
     task: Option<String>,
+}
+
+fn parse_job_id(text: &str) -> Result<MessageId, String> {
+    parse_id(text)
+        .map_err(|_| "it is no id of a message; for a deduplication key, use --key".into())
 }
 
 impl NameArgs {
@@ -112,12 +117,10 @@ pub(super) async fn wait(queue: &Queue, job: JobRef, time: Duration, printer: Pr
             str::from_utf8(result).map_or_else(|_| escape(result), |it| it.trim_end().into());
         printer.print_result(&Value::Null, &text)?;
     }
-    let what = format!("job {} {}", it.info.id, describe_state(&it));
-    if it.info.state == JobState::Completed {
-        printer.print_warnings(it.info.result_omitted.map(|_| what));
+    if it.info.state == JobState::Completed && it.info.result_omitted.is_none() {
         return Ok(());
     }
-    Err(Failure::Job(what))
+    Err(Failure::Job(format!("job {} {}", it.info.id, describe_state(&it))))
 }
 
 async fn cancel(queue: &Queue, job: JobRef, printer: Printer) -> Outcome {

@@ -292,6 +292,10 @@ pub(super) async fn send(
         // Most other exit codes would claim that nothing was sent.
         return waited.map_err(|failure| match failure {
             Failure::Job(_) | Failure::Io(_) => failure,
+            Failure::Nothing(_) => Failure::InPart(format!(
+                "message {id} is stored, and has no record: its key or id is that of an untracked message, or the \
+                 queue's `keep_finished` or `keep_dropped` has ended the record"
+            )),
             other => Failure::InPart(format!("job {id} is sent, but: {}", other.description())),
         });
     }

@@ -94,10 +94,16 @@ impl Dropped {
     pub(super) fn erase_job(&mut self, name: &str, position: Position) {
         let mut next = Some(position);
         while let Some(position) = next {
-            let mut all = self.lists[name].messages.iter();
-            let place = *all.find(|it| it.1.1.receipt.position == position).expect("it is kept").0;
-            next = self.take(name, place).job.and_then(|it| Some(it.result?.0));
+            next = self
+                .take(name, self.place_of(name, position))
+                .job
+                .and_then(|it| Some(it.result?.0));
         }
+    }
+
+    pub(super) fn place_of(&self, name: &str, position: Position) -> Position {
+        let mut all = self.lists[name].messages.iter();
+        *all.find(|it| it.1.1.receipt.position == position).expect("it is kept").0
     }
 
     pub(super) fn messages_mut(&mut self) -> impl Iterator<Item = &mut QueuedMessage> {
@@ -318,6 +324,11 @@ impl QueueModel {
     ) -> Outcome {
         let all = self.dropped.lists.get(name).map(|it| it.messages.clone()).unwrap_or_default();
         let (mut progress, after) = (DroppedProgress::default(), filter.after);
+        if let (None, None, None, None, None, Some(id)) =
+            (restore, after, filter.cause, filter.since_millis, filter.until_millis, filter.id)
+        {
+            progress.count += u64::from(self.erase_completed(name, id, filter.up_to));
+        }
         let up_to = filter.up_to.or(all.keys().last().copied());
         filter.up_to = up_to;
         let selected = all.into_iter().filter(|it| after < Some(it.0) && Some(it.0) <= up_to);

@@ -83,6 +83,13 @@ impl QueueModel {
         while self.check_state_size_limit().is_err() && reason.len() > REASON_BYTES_WHEN_FULL_MAX {
             reason.pop();
         }
+        let mut error = reason.clone();
+        while queue.is_some_and(|it| self.is_over_quota(it))
+            && error.len() > REASON_BYTES_WHEN_FULL_MAX
+        {
+            error.pop();
+        }
+        let error: Option<Arc<str>> = (!error.is_empty()).then(|| error.into());
         let nack = |held: &LeaseRef| {
             let Some(queue) = queue else { return Settled::Gone };
             if let Err(refused) = self.lease_to_settle(queue, *held, how) {
@@ -90,7 +97,7 @@ impl QueueModel {
             }
             let reason: Option<Arc<str>> = (!reason.is_empty()).then(|| reason.as_str().into());
             match how {
-                _ if self.end_attempt(queue, held.position, Some(how), reason.clone()) => {}
+                _ if self.end_attempt(queue, held.position, Some(how), error.clone()) => {}
                 Settlement::Release { delay_millis } => {
                     self.fail(queue, held.position, delay_millis, FailureCause::Nacked { reason })
                 }

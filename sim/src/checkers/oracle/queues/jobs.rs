@@ -64,6 +64,17 @@ impl QueueModel {
         job.is_some_and(|it| it.cancelled_by.is_some())
     }
 
+    pub(super) fn is_over_quota(&self, queue: QueueNumber) -> bool {
+        self.queues[queue]
+            .settings
+            .share_bytes
+            .is_some_and(|max| self.queue_use(queue).bytes >= max)
+    }
+
+    pub(super) fn is_short_of_memory(&self, queue: QueueNumber) -> bool {
+        self.check_state_size_limit().is_err() || self.is_over_quota(queue)
+    }
+
     pub(super) fn begin_attempt(&mut self, queue: QueueNumber, position: Position, is_full: bool) {
         let worker = self.worker.clone().filter(|_| !is_full);
         self.change_job(queue, position, |job| {
@@ -122,7 +133,7 @@ impl QueueModel {
         if let Err(refused) = self.lease_to_settle(queue, held, Settlement::Acknowledge) {
             return refused;
         }
-        let has_room = self.check_state_size_limit().is_ok();
+        let has_room = !self.is_short_of_memory(queue);
         let stored = |text: &str| (!text.is_empty()).then(|| text.into());
         self.change_job(queue, held.position, |job| match note {
             JobNote::Progress(text) if has_room => job.progress = stored(text),
@@ -179,11 +190,18 @@ impl QueueModel {
         self.jobs(name).into_iter().filter(is_early).find(is_wanted)
     }
 
-    pub(super) fn erase_completed(&mut self, name: &str, id: MessageId) -> bool {
+    pub(super) fn erase_completed(
+        &mut self,
+        name: &str,
+        id: MessageId,
+        up_to: Option<Position>,
+    ) -> bool {
         let found =
             self.find_job(name, &id.into(), None).filter(|it| it.state == JobState::Completed);
-        let position = found.map(|it| it.message.receipt.position);
-        position.inspect(|it| self.dropped.erase_job(&finished_name(name), *it)).is_some()
+        let (list, position) = (finished_name(name), found.map(|it| it.message.receipt.position));
+        let position =
+            position.filter(|it| up_to.is_none_or(|end| self.dropped.place_of(&list, *it) <= end));
+        position.inspect(|it| self.dropped.erase_job(&list, *it)).is_some()
     }
 
     pub(super) fn cancel(
