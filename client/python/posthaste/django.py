@@ -42,6 +42,8 @@ __all__ = ["Backend", "app", "app_of"]
 
 _OPTIONS = ("NODES", "CREDENTIALS", "NAME", "RETRIES", "TIME_LIMIT", "SOFT_TIME_LIMIT", "IMPORTS", "OPENTELEMETRY")
 _ENQUEUED_HEADER = "enqueued-at"
+_PRIORITY_HEADER = "django-priority"
+_RUN_AFTER_HEADER = "run-after"
 _STATUSES = {
     "running": TaskResultStatus.RUNNING,
     "completed": TaskResultStatus.SUCCESSFUL,
@@ -76,11 +78,12 @@ class Backend(BaseTaskBackend):
         self.validate_task(task)
         (args, kwargs), now = cast(Any, flatten(normalize_json([args, kwargs]))), timezone.now()
         at, priority = task.run_after, int(task.priority)
+        headers = {_PRIORITY_HEADER: priority and str(priority), _RUN_AFTER_HEADER: at and at.isoformat()}
         sender = self._register(task).options(
             queue=task.queue_name + (LOW_PRIORITY_SUFFIX if priority < 0 else ""),
             priority=priority - (TASK_MIN_PRIORITY if priority < 0 else 0),
             at=timezone.make_aware(at, timezone.get_default_timezone()) if at and timezone.is_naive(at) else at,
-            headers={_ENQUEUED_HEADER: now.isoformat()},
+            headers={_ENQUEUED_HEADER: now.isoformat()} | {name: it for name, it in headers.items() if it},
         )
         result = self._result(task, sender.send(*args, **kwargs).id, now, args, kwargs)
         signals.task_enqueued.send(type(self), task_result=result)
@@ -111,7 +114,7 @@ class Backend(BaseTaskBackend):
         workers = {it["attempt"]: it["worker"] for it in history}
         result = dataclasses.replace(
             self._result(task, record["id"], enqueued_at, call.get("args", []), call.get("kwargs", {})),
-            task=task.using(queue_name=queue, backend=self.alias),
+            task=_as_sent(task, record["headers"]).using(queue_name=queue, backend=self.alias),
             status=_STATUSES.get(record["state"], TaskResultStatus.READY),
             started_at=_date(history[0]["started_at_millis"]) if history else None,
             last_attempted_at=_date(history[-1]["started_at_millis"]) if history else None,
@@ -200,6 +203,12 @@ class Backend(BaseTaskBackend):
         unset = dict.fromkeys(["started_at", "last_attempted_at", "finished_at"])
         call = {"task": task, "id": id, "args": args, "kwargs": kwargs, "enqueued_at": enqueued_at}
         return TaskResult(backend=self.alias, status=TaskResultStatus.READY, errors=[], worker_ids=[], **call, **unset)
+
+
+def _as_sent(task: DjangoTask, headers: dict[str, str]) -> DjangoTask:
+    """`task` has the options of the first variant that this process has seen."""
+    run_after = datetime.fromisoformat(it) if (it := headers.get(_RUN_AFTER_HEADER)) else None
+    return dataclasses.replace(task, priority=int(headers.get(_PRIORITY_HEADER, 0)), run_after=run_after)
 
 
 def _date(millis: int | None) -> datetime | None:

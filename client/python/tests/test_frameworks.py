@@ -77,6 +77,7 @@ class Tests(TestCase):
         from django.tasks.exceptions import TaskResultDoesNotExist
         low, broken, cancelled = halve.using(priority=-1).enqueue(5), halve.enqueue("x"), halve.enqueue(1)
         self.assertEqual(halve.get_result(low.id).status, "READY")
+        self.assertEqual([halve.get_result(it.id).task for it in (low, broken)], [low.task, broken.task])
         posthaste.connect().queue("default").cancel(cancelled.id)
         self.assertRaises(TypeError, run_tasks, posthaste.django.app)
         run_tasks(posthaste.django.app)

@@ -30,6 +30,14 @@ async def awaited(code):
     finally:
         print("has cleaned up")
 
+async def insist():
+    other.follow_up("")
+    call().progress("paying")
+    try:
+        await asyncio.sleep(600)
+    except asyncio.CancelledError:
+        return "charged"
+
 def cooperate():
     while not call().cancelled:
         call().progress("waiting")
@@ -102,6 +110,14 @@ def test_a_running_call_is_stopped_and_its_worker_goes_on(client, tasks, worker,
     assert ("has cleaned up" in process.output()) == (task == "awaited")
 
 
+def test_an_async_call_that_returns_after_its_cancellation_has_completed(client, tasks, worker):
+    worker("--queues=jobs", more=MORE)
+    job = tasks["awaited"].send("insist()")
+    until(lambda: job.record()["progress"])
+    assert (job.cancel(), job.result()) == ("running", "charged")
+    assert [it["task"] for it in client.queue(tasks["other"].queue).records(1)] == [tasks["other"].name]
+
+
 @in_event_loop
 async def test_calls_are_awaited_and_cancelled_in_an_event_loop(tasks, worker):
     worker("--queues=jobs", more=MORE)
@@ -146,6 +162,14 @@ def test_a_result_is_never_that_of_another_task_nor_made_up(client):
     assert (queue.remove(mailed.id), mailed.result()) == (False, None)
     with pytest.raises(posthaste.ResultOmittedError, match="stored no result"):
         count.find(counted.id).result()
+
+
+def test_the_return_value_of_an_untracked_task_stays_in_its_worker(client):
+    app = posthaste.App()
+    job = app.task(lambda: "secret", name="token", track=False).options(track=True).send()
+    run_tasks(app)
+    with pytest.raises(posthaste.ResultOmittedError):
+        job.result()
 
 
 def test_any_queue_serves_requests_and_replies(queue):

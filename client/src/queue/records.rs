@@ -170,9 +170,15 @@ impl Queue {
     ) -> Result<Settled, QueueError> {
         match self.client.transaction().complete_with(&self.name, handle, result).commit().await {
             Ok(_) => Ok(Settled::Done),
-            // A transaction does not say how. No acknowledgement can succeed after it has been refused.
+            // A transaction does not say how. A later delivery that is given back makes the handle valid again.
             Err(error) if error.kind() == ErrorKind::LeaseLost => {
-                Ok(self.settle(&[(handle, queues::Settlement::Acknowledge)]).await?[0])
+                let reason = "another consumer held the job when the result arrived";
+                match self.add_note(handle, JobNote::ResultOmitted, reason).await {
+                    Ok(Settled::Done) | Err(QueueError::TooOld) => {
+                        Ok(self.settle(&[(handle, queues::Settlement::Acknowledge)]).await?[0])
+                    }
+                    other => other,
+                }
             }
             Err(error) => Err(error),
         }

@@ -651,8 +651,11 @@ impl Incremental<Reply> for Queues {
 
 impl Accounting<Reply> for Queues {
     fn frees(&self, command: &[u8]) -> bool {
-        Transaction::decode(command)
-            .is_ok_and(|it| it.settle.iter().any(|(.., how)| *how == Settlement::Acknowledge))
+        // A job can complete without its result.
+        Transaction::decode(command).is_ok_and(|it| {
+            it.results.is_empty()
+                && it.settle.iter().any(|(.., how)| *how == Settlement::Acknowledge)
+        })
     }
 
     fn note_sessions(&mut self, bytes: u64) {

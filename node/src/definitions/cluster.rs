@@ -11,8 +11,8 @@ use super::user::UserDefinition;
 use client::admin::User;
 use client::tasks::marks;
 use client::{
-    Client, DroppedStatus, Pool, QueueError, QueueFlow, QueueInfo, Refusal, Subscription,
-    SubscriptionsOf, Target, TopicInfo,
+    Client, CompletedJobs, DroppedStatus, Pool, QueueError, QueueFlow, QueueInfo, Refusal,
+    Subscription, SubscriptionsOf, Target, TopicInfo,
 };
 use queues::KeepDropped;
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,6 +65,8 @@ pub(super) struct ClusterState {
     pub(super) dropped: DroppedStatus,
     /// When each missing queue dropped its oldest message, in milliseconds since 1970, if the caller may know.
     pub(super) oldest_dropped: BTreeMap<String, u64>,
+    /// For each queue that was asked for, and keeps any.
+    pub(super) completed: BTreeMap<String, CompletedJobs>,
     /// Ordered by topic, target and id.
     pub(super) subscriptions: Vec<Subscription>,
     /// The queues and topics that task workers use, among those that were asked for.
@@ -149,12 +151,19 @@ impl ClusterState {
         let windows = client.ordered_queues().await?;
         let describe = |name: &str| {
             let queue = client.queue(name);
-            async move { Ok((queue.describe().await?, queue.flow().await?)) }
+            async move {
+                let (described, flow) = (queue.describe().await?, queue.flow().await?);
+                match queue.completed_jobs().await {
+                    Err(QueueError::TooOld) => Ok((described, flow, None)),
+                    completed => Ok((described, flow, Some(completed?).filter(|it| it.kept > 0))),
+                }
+            }
         };
-        for (name, (mut described, flow)) in
+        for (name, (mut described, flow, completed)) in
             describe_each(&mut self.queues, is_wanted, describe).await?
         {
             self.details.insert(Target::Queue(name.clone()), (described.revision, flow));
+            self.completed.extend(completed.map(|it| (name.clone(), it)));
             if marks::is_claimed(&described.settings) {
                 let dead_letter = described.settings.retention.dead_letter.clone();
                 let names = [name.clone(), format!("{name}.dead")].into_iter().chain(dead_letter);

@@ -15,7 +15,10 @@ use super::schedule::ScheduleDefinition;
 use super::subscription::SubscriptionDefinition;
 use super::user;
 use client::admin::AccessError;
-use client::{Client, Refusal, Rights, Subscription, SubscriptionSettings, Target, TickError};
+use client::{
+    Client, CompletedJobs, QueueSettings, Refusal, Rights, Subscription, SubscriptionSettings,
+    Target, TickError,
+};
 use engine::access::USERS_MAX;
 use engine::limits::{
     FILTERS_PER_TOPIC_MAX, SCHEDULES_MAX, SUBSCRIPTIONS_PER_TARGET_MAX, SUBSCRIPTIONS_PER_TOPIC_MAX,
@@ -179,6 +182,18 @@ impl<'a> Planner<'a> {
                 .is_none_or(|it| it.settings.keep_dropped_millis.is_none())
         });
         let note = self.check_keep_dropped(new.line, count, [before, after]);
+        // The plan of a queue that changes checks it.
+        let erased = cluster.definitions.queues.iter().filter_map(|(name, old)| {
+            let is_changed = self
+                .file
+                .queues
+                .get(name)
+                .is_some_and(|it| it.settings_over(&old.settings) != old.settings);
+            (!is_changed).then(|| {
+                self.check_completed(new.line, name, self.keep_finished_of([&old.settings; 2]))
+            })?
+        });
+        let note = note_of(note, Vec::from_iter(erased));
         let differences =
             cluster.definitions.settings.dropped_entries().differences(&new.dropped_entries());
         let step = Step::KeepDropped(Duration::from_millis(after));
@@ -207,6 +222,30 @@ impl<'a> Planner<'a> {
                 messages(count)
             )
         })?;
+        if !self.options.delete_messages {
+            self.refuse(line, format!("{note}; `posthaste apply --delete-messages` allows that"));
+        }
+        Some(note)
+    }
+
+    /// Like [`keep_dropped_of_queue`](Self::keep_dropped_of_queue), for completed jobs.
+    fn keep_finished_of(&self, both: [&QueueSettings; 2]) -> [u64; 2] {
+        let of_dropped = self.keep_dropped_of_queue(both.map(|it| it.keep_dropped_millis));
+        let default = |at: usize| of_dropped[at].min(CompletedJobs::KEEP_MILLIS_DEFAULT);
+        [0, 1].map(|at| both[at].keep_finished_millis.unwrap_or_else(|| default(at)))
+    }
+
+    /// Like [`check_loss`](Self::check_loss), for a change of the retention of a queue's completed jobs.
+    fn check_completed(
+        &mut self,
+        line: Option<usize>,
+        name: &str,
+        [before, after]: [u64; 2],
+    ) -> Option<String> {
+        let count = self.cluster.completed.get(name).filter(|_| after < before)?.kept;
+        let note = format!(
+            "this erases up to {count} completed job(s) of queue `{name}`, with their results"
+        );
         if !self.options.delete_messages {
             self.refuse(line, format!("{note}; `posthaste apply --delete-messages` allows that"));
         }
@@ -264,7 +303,9 @@ impl<'a> Planner<'a> {
                 }),
                 false => self.check_keep_dropped(new.line, dropped, retentions),
             };
-            let loss = note_of(loss, shortening);
+            let erased =
+                self.check_completed(new.line, name, self.keep_finished_of([&before, &after]));
+            let loss = note_of(loss, shortening.into_iter().chain(erased));
             self.add(action_for(old), new.line, step, differences).note =
                 note_of(loss, warnings::of_queue(name, &after));
         }
@@ -606,7 +647,10 @@ impl<'a> Planner<'a> {
             )
         });
         for (target, count) in topics.chain(queues).filter(|(it, _)| !named.contains(it)) {
-            let note = self.check_loss(None, &target, count);
+            let mut note = self.check_loss(None, &target, count);
+            if let Target::Queue(name) = &target {
+                note = note_of(note, self.check_completed(None, name, [u64::MAX, 0]));
+            }
             let step = Step::Delete { target };
             self.add(Action::Delete, None, step, Vec::new()).note = note;
         }

@@ -4,10 +4,12 @@ use super::*;
 use engine::agreement::LEVEL_DROPPED_MESSAGES;
 use engine::limits::REASON_BYTES_WHEN_FULL_MAX;
 use engine::limits::bound::lowered::LoweredBoundsGuard;
+use engine::state_machine::unstable::Capabilities;
 use queues::{
     AttemptOutcome, CompletedJobs, DropCause, DroppedFilter, JobInfo, JobNote, JobState,
-    ScheduleAction, ScheduleSettings,
+    ScheduleAction, ScheduleSettings, Transaction,
 };
+use sim::history::Request;
 
 impl Subject {
     fn record(&self, number: usize) -> Option<JobInfo> {
@@ -123,17 +125,36 @@ fn an_empty_note_erases_the_last() {
 }
 
 #[test]
-fn retries_add_nothing_to_the_records_of_a_queue_beyond_its_quota() {
-    let mut it = Subject::with(|it| it.share_bytes = Some(8 << 10));
-    it.send_each(vec![plain().tracked(); 12]);
-    for _ in 0..5 {
-        let (leases, reason) = (it.receive(12).1, "e".repeat(500));
-        it.act("q", Action::Nack { leases, delay_millis: 0, reason });
+fn retries_add_nothing_to_records_beyond_a_quota_or_half_of_the_state_limit() {
+    for (quota, limit) in [(Some(4 << 10), 1 << 20), (None, 48 << 10)] {
+        let _lowered = LoweredBoundsGuard::new([("STATE_BYTES_MAX", limit)]);
+        let mut it = Subject::with(|_| {});
+        it.send_each(vec![plain().tracked(); 52]);
+        it.act("q", Action::Update(settings(|it| it.share_bytes = quota)));
+        for _ in 0..5 {
+            let (leases, reason) = (it.receive(52).1, "e".repeat(500));
+            it.act("q", Action::Nack { leases, delay_millis: 0, reason });
+        }
+        let attempts = it.record(0).expect("it waits").attempts;
+        let found = Vec::from_iter(
+            attempts.iter().map(|it| (it.number, it.error.as_ref().map(|it| it.len()))),
+        );
+        assert_eq!(found, [(5, Some(REASON_BYTES_WHEN_FULL_MAX))]);
     }
-    let attempts = it.record(0).expect("it waits").attempts;
-    let found =
-        Vec::from_iter(attempts.iter().map(|it| (it.number, it.error.as_ref().map(|it| it.len()))));
-    assert_eq!(found, [(5, Some(REASON_BYTES_WHEN_FULL_MAX))]);
+}
+
+#[test]
+fn a_result_may_not_use_the_reserve_of_a_full_disk() {
+    let mut it = Subject::with(|_| {});
+    it.send(plain().tracked());
+    let mut transaction = Transaction::default();
+    transaction.settle.push(("q".into(), it.receive(1).1[0], Settlement::Acknowledge));
+    let frees = |all: &Transaction| {
+        it.queues.feeder.machine.frees(&Request::Transaction(all.clone()).encode())
+    };
+    assert!(frees(&transaction));
+    transaction.results.push((0, message("q", 9)));
+    assert!(!frees(&transaction));
 }
 
 #[test]

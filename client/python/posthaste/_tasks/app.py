@@ -193,6 +193,8 @@ class Task(Generic[P, R]):
         self._subscriber_queue = ".".join(filter(None, [app._name, self.name, "events"]))
         self._cron, self._tz = options.get("cron"), str(options.get("tz", "UTC"))
         self._options: SendOptions = {"priority": options.get("priority", 0), "track": options.get("track", True)}
+        # Unlike the option of a call, the worker knows this one.
+        self._has_results = self._options["track"]
         if (ttl := options.get("ttl")) is not None:
             self._options["ttl"] = ttl
         self._validate()
@@ -272,7 +274,7 @@ class Task(Generic[P, R]):
 
     def _encode_result(self, value: object) -> bytes | str | None:
         """The task has done its work, so a value that cannot be stored gives a reason instead of an error."""
-        if value is None:
+        if value is None or not self._has_results:
             return None
         try:
             return codec.encode(self._parameters.flatten_result(value) if self._parameters else flatten(value)).encode()
@@ -282,7 +284,8 @@ class Task(Generic[P, R]):
 
     def _decode_result(self, result: bytes | None) -> object:
         if result is None:
-            return MISSING if self._parameters and self._parameters.excludes_none_as_result() else None
+            is_expected = self._parameters is not None and self._parameters.excludes_none_as_result()
+            return MISSING if is_expected or not self._has_results else None
         return self._parameters.restore_result(_decode_plain(result)) if self._parameters else _decode_plain(result)
 
     def _validate(self) -> None:

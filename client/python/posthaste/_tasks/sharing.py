@@ -81,7 +81,7 @@ class SharedLoop:
             self._loop.remove_reader(self._channel.socket)
             self._loop.stop()
         result, spoils_process = (
-            None if call.is_cancelled else result,
+            None if call.is_cancelled and not isinstance(result, Success) else result,
             is_cut_short and bool(account.threads or programs),
         )
         self._channel.finish(request, result, has_blocked=account.has_blocked, spoils_process=spoils_process)

@@ -145,7 +145,7 @@ impl AttemptOutcome {
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum JobNote {
-    /// How far it has come. It is ignored while the cluster or the queue's quota is full.
+    /// How far it has come. A full cluster ignores it.
     Progress(String),
     /// Why the acknowledgement that follows has no result.
     ResultOmitted(String),

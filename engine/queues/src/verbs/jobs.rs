@@ -72,21 +72,20 @@ impl State {
         self.messages.job(slot).is_some_and(|it| it.cancelled_by.is_some())
     }
 
-    /// Whether a job's queue had used up its memory quota when the command began.
-    fn is_over_quota(&self, slot: Slot) -> bool {
+    /// Whether, when the command began, the queues had used half of the state limit, or a job's queue its quota. No
+    /// admission bounds the histories of retries, so they stop growing well before they could displace anything.
+    fn is_crowded(&self, slot: Slot) -> bool {
         let queue = self.messages[slot].queue;
-        let quota = self.queues[queue].meta.quota_bytes().filter(|_| !self.is_made_up);
-        quota.is_some_and(|max| self.accounts.bytes_of(&self.queues, queue) >= max)
-    }
-
-    fn is_short_of_memory(&self, slot: Slot) -> bool {
-        self.is_state_full() || self.is_over_quota(slot)
+        let quota = self.queues[queue].meta.quota_bytes();
+        !self.is_made_up
+            && (self.accounts.bytes() >= self.quotas.state_bytes / 2
+                || quota.is_some_and(|max| self.accounts.bytes_of(&self.queues, queue) >= max))
     }
 
     /// While memory is short the new attempt replaces the last, so that no delivery needs more.
     #[inline(never)]
     pub(super) fn begin_attempt(&mut self, slot: Slot) {
-        let is_full = self.is_short_of_memory(slot);
+        let is_full = self.is_crowded(slot) || self.is_state_full();
         let (started, worker) = (self.now, self.worker.clone().filter(|_| !is_full));
         self.change_job(slot, |job| {
             let number = job.attempts.last().map_or(0, |it| it.number).saturating_add(1);
@@ -111,7 +110,7 @@ impl State {
         error: Option<&Arc<str>>,
     ) -> bool {
         let end = Some((self.now, outcome));
-        let error = error.map(|it| match self.is_over_quota(slot) {
+        let error = error.map(|it| match self.is_crowded(slot) {
             true => truncate_reason(it, REASON_BYTES_WHEN_FULL_MAX).into(),
             false => Arc::clone(it),
         });
@@ -180,7 +179,7 @@ impl State {
         let text = (!text.is_empty()).then(|| Arc::from(&**text));
         match note {
             _ if !self.is_job_at_home(slot) => {}
-            JobNote::Progress(_) if self.is_short_of_memory(slot) => {}
+            JobNote::Progress(_) if self.is_state_full() => {}
             JobNote::Progress(_) => self.change_job(slot, |it| it.progress = text),
             JobNote::ResultOmitted(_) => self.change_job(slot, |it| it.result_omitted = text),
         }

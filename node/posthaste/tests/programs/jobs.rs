@@ -2,6 +2,7 @@
 
 use crate::delivery::Node;
 use crate::secured::{as_user, pass_file, run_ok_as_user, start_secured};
+use crate::shell::sh;
 use crate::support::*;
 use client::{JobState, NodeId, SendOptions};
 
@@ -47,16 +48,51 @@ async fn the_command_line_shows_awaits_and_cancels_jobs() {
 }
 
 #[tokio::test]
+async fn apply_erases_no_completed_job_without_consent() {
+    let node = Node::start().await;
+    node.run("p send q hat --key a --track; p work q --until-empty --store-result -- cat", &[])
+        .await;
+    for (file, option) in [
+        ("queues.q.keep_finished = \"1h\"", ""),
+        ("queues.q.keep_dropped = \"0s\"", ""),
+        ("settings.keep_dropped = \"0s\"\n[queues.q]", ""),
+        ("[queues.other]", "--prune"),
+    ] {
+        let script = format!("echo '{file}' > f; ! p apply f {option}");
+        node.run(&script, &["erases up to 1 completed job(s) of queue `q`"]).await;
+    }
+    let script =
+        "p job wait q --key a; p apply f --prune --delete-messages; ! p job show q --key a";
+    node.run(script, &["hat", "no such job"]).await;
+}
+
+#[tokio::test]
 async fn a_cancelled_program_gets_sigterm_and_does_not_run_again() {
     let node = Node::start().await;
     let script = "p send q hat --key a --track
-        p work q --until-empty -- sh -c 'trap \"echo is told; exit 0\" TERM; posthaste job cancel q --key a; sleep 600 & wait'
+        p work q --until-empty -- sh -c 'trap \"echo is told; exit 1\" TERM; posthaste job cancel q --key a; sleep 600 & wait'
         p job show q --key a; p list";
     node.run(
         script,
         &["is told", "was cancelled, so attempt 1 is stopped", "state      cancelled"],
     )
     .await;
+}
+
+#[tokio::test]
+async fn a_cancelled_program_that_succeeds_has_completed() {
+    let script = "p send q hat --key a --track
+        p work q --until-empty --store-result -- sh -c 'trap \"echo charged; exit 0\" TERM; posthaste job cancel q --key a >&2; sleep 600 & wait'
+        p job wait q --key a";
+    Node::start().await.run(script, &["charged"]).await;
+}
+
+#[tokio::test]
+async fn a_worker_does_not_start_if_the_cluster_would_discard_its_results() {
+    let (cluster, client) = Cluster::with_client(1, &["--hold-feature-level=10"]).await;
+    client.queue("q").send("hat".into(), SendOptions::default()).await.unwrap();
+    let script = "posthaste work q --until-empty --store-result -- cat || posthaste receive q";
+    assert_contains(&sh(&cluster.addresses, script).await.out, "hat");
 }
 
 #[tokio::test]
@@ -111,5 +147,5 @@ async fn a_result_is_as_secret_as_a_body_and_a_cancellation_is_audited() {
             }
         }
     }
-    cluster.process(NodeId(1)).wait_for_line("u cancels a job of \"q\"");
+    cluster.process(NodeId(1)).wait_for_line("u cancels the job with the key \"a\" of \"q\"");
 }

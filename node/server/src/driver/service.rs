@@ -21,7 +21,7 @@ use engine::wire;
 use engine::wire::client::{ClusterView, MachineBuild};
 use engine::wire::evidence::Condition;
 use queues::{
-    Action, Command, KeepDropped, LeaseRef, Loss, Operation, QueueLeases, Queues, Reply,
+    Action, Command, JobRef, KeepDropped, LeaseRef, Loss, Operation, QueueLeases, Queues, Reply,
     ScheduleAction, TickError, TopicAction, TopicOperation,
 };
 use std::marker::PhantomData;
@@ -193,7 +193,10 @@ impl Service for QueueService {
                 Action::StartRedrive { .. } => "redrives",
                 Action::RedriveMessage { .. } | Action::RedriveAt { .. } => "redrives a message of",
                 Action::RemoveAt { .. } => "deletes a message of",
-                Action::Cancel(_) => "cancels a job of",
+                Action::Cancel(JobRef::Id(id)) => &format!("cancels the job {id} of"),
+                Action::Cancel(JobRef::Key { key, .. }) => {
+                    &format!("cancels the job with the key {key:?} of")
+                }
                 Action::CancelRedrive { .. } => "cancels the redrive of",
                 Action::RestoreDropped { .. } => "restores dropped messages of",
                 Action::DiscardDropped(_) => "discards dropped messages of",

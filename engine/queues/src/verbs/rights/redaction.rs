@@ -4,6 +4,8 @@
 //! the queue or topic that it came from, which is a part of it.
 
 use crate::protocol::command::Reply;
+use crate::protocol::failure::FailureCause;
+use crate::protocol::job::JobInfo;
 use crate::protocol::outcome::{Description, Outcome, OutcomeDetail};
 use crate::protocol::reorder::public_name;
 use crate::protocol::schedule::{ScheduleInfo, TickError};
@@ -37,9 +39,7 @@ pub(crate) fn redact(rights: &Rights, reply: &mut Reply) {
             all.iter_mut().for_each(|it| viewer.hide_in_subscription(it))
         }
         Outcome::Schedules(all) => all.iter_mut().for_each(|it| viewer.hide_in_schedule(it)),
-        Outcome::Jobs(page) => {
-            viewer.hide_queues(page.jobs.iter_mut().flat_map(|it| &mut it.held_by))
-        }
+        Outcome::Jobs(page) => page.jobs.iter_mut().for_each(|it| viewer.hide_in_job(it)),
         _ => return,
     }
     // The bodies stay as they are, since they may have been relocated.
@@ -64,6 +64,17 @@ impl Viewer<'_> {
     fn hide_queues<'a>(self, names: impl IntoIterator<Item = &'a mut String>) {
         let hidden = names.into_iter().filter(|name| !self.may_see(name, false));
         hidden.for_each(|name| *name = HIDDEN_NAME.into());
+    }
+
+    /// The failure may be one in the queue that holds it now. Its own errors are in its attempts.
+    fn hide_in_job(self, job: &mut JobInfo) {
+        if job.held_by.as_ref().is_some_and(|it| !self.0.allow(Right::Browse, it))
+            && let Some(FailureCause::Nacked { reason } | FailureCause::Rejected { reason }) =
+                &mut job.failure
+        {
+            *reason = None;
+        }
+        self.hide_queues(&mut job.held_by);
     }
 
     fn hide_in_refusal(self, full: &mut LimitReached) {

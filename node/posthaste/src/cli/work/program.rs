@@ -184,6 +184,7 @@ impl Program {
             end = &mut deadline => end,
             never = feed => never,
         };
+        let is_cancelled = matches!(end, JobEnd::LeaseLost);
         if matches!(end, JobEnd::Succeeded) {
             let feed = async {
                 tokio::join!(input.feed(&delivery.message.body), self.warn_of_leftovers());
@@ -196,8 +197,12 @@ impl Program {
                 never = feed => never,
             };
         }
-        group.wait_for_exit(&mut child).await;
-        end
+        let has_exited = group.wait_for_exit(&mut child).await;
+        // Its work is done, in spite of the cancellation.
+        match is_cancelled && has_exited && child.wait().await.is_ok_and(|it| it.success()) {
+            true => JobEnd::Succeeded,
+            false => end,
+        }
     }
 
     async fn warn_of_leftovers(&self) {

@@ -271,7 +271,7 @@ impl QueueModel {
             let first_delivered = message.first_delivered.unwrap_or(self.now);
             handouts.push(DeliveryInfo { delivered, stamp, first_delivered });
         }
-        let is_full = self.is_short_of_memory(queue);
+        let is_full = self.is_crowded(queue) || self.check_state_size_limit().is_err();
         handouts.iter().for_each(|it| self.begin_attempt(queue, it.delivered.position, is_full));
         let returned = &mut self.queues[queue].returned;
         *returned = returned.saturating_sub(handouts.len() as u64);

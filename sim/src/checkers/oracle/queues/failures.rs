@@ -83,10 +83,8 @@ impl QueueModel {
         while self.check_state_size_limit().is_err() && reason.len() > REASON_BYTES_WHEN_FULL_MAX {
             reason.pop();
         }
-        let mut error = reason.clone();
-        while queue.is_some_and(|it| self.is_over_quota(it))
-            && error.len() > REASON_BYTES_WHEN_FULL_MAX
-        {
+        let (mut error, is_crowded) = (reason.clone(), queue.is_some_and(|it| self.is_crowded(it)));
+        while is_crowded && error.len() > REASON_BYTES_WHEN_FULL_MAX {
             error.pop();
         }
         let error: Option<Arc<str>> = (!error.is_empty()).then(|| error.into());

@@ -64,15 +64,11 @@ impl QueueModel {
         job.is_some_and(|it| it.cancelled_by.is_some())
     }
 
-    pub(super) fn is_over_quota(&self, queue: QueueNumber) -> bool {
-        self.queues[queue]
-            .settings
-            .share_bytes
-            .is_some_and(|max| self.queue_use(queue).bytes >= max)
-    }
-
-    pub(super) fn is_short_of_memory(&self, queue: QueueNumber) -> bool {
-        self.check_state_size_limit().is_err() || self.is_over_quota(queue)
+    pub(super) fn is_crowded(&self, queue: QueueNumber) -> bool {
+        let in_queues = self.state_bytes_without_sessions() - self.backlog_and_expiring_bytes().1;
+        let quota = self.queues[queue].settings.share_bytes;
+        in_queues >= self.pools.state_bytes_max / 2
+            || quota.is_some_and(|max| self.queue_use(queue).bytes >= max)
     }
 
     pub(super) fn begin_attempt(&mut self, queue: QueueNumber, position: Position, is_full: bool) {
@@ -133,7 +129,7 @@ impl QueueModel {
         if let Err(refused) = self.lease_to_settle(queue, held, Settlement::Acknowledge) {
             return refused;
         }
-        let has_room = !self.is_short_of_memory(queue);
+        let has_room = self.check_state_size_limit().is_ok();
         let stored = |text: &str| (!text.is_empty()).then(|| text.into());
         self.change_job(queue, held.position, |job| match note {
             JobNote::Progress(text) if has_room => job.progress = stored(text),
