@@ -131,7 +131,7 @@ pub(super) async fn work(shared: &GlobalArgs, args: WorkArgs, printer: Printer) 
         }
     };
     if args.store_result && client.queue(&args.queue).supports_jobs().await == Ok(false) {
-        return Err(client::QueueError::TooOld.into());
+        return Err(QueueError::TooOld.into());
     }
     let target = args.result_queue.map(Target::Queue).or(args.result_topic.map(Target::Topic));
     let results = (args.store_result || target.is_some()).then(|| {
