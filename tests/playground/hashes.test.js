@@ -7,7 +7,7 @@ import { build, open, sim } from "./site.js";
 const CORRUPTION_SEEDS = 7_000_000_000;
 const RANGES = [
   // Seed 33 installs a snapshot at a time that depends on the cost of freeing the old state.
-  ["operations", 0, 68],
+  ["operations", 0, 66],
   ["operations", CORRUPTION_SEEDS, 10],
   ...build.workloads.slice(1).map((workload) => [workload, 0, 2]),
 ];

@@ -125,6 +125,7 @@ impl QueueModel {
     /// For each copy, the position in the receipt of its publish.
     pub fn copies(&self) -> impl Iterator<Item = (Position, Position)> {
         let all = self.queues.iter().flat_map(|queue| queue.messages.values());
+        let all = all.chain(self.dropped.all().map(|it| it.2));
         all.filter_map(|it| Some((it.receipt.position, it.origin?.position)))
     }
 
