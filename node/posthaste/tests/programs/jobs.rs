@@ -89,7 +89,10 @@ async fn a_cancelled_program_that_succeeds_has_completed() {
 
 #[tokio::test]
 async fn a_worker_does_not_start_if_the_cluster_would_discard_its_results() {
-    let (cluster, client) = Cluster::with_client(1, &["--hold-feature-level=10"]).await;
+    let cluster = Cluster::start(1, &["--hold-feature-level=10"]);
+    let client = cluster.connect().await;
+    let level = async || client.admin().agreement().await.unwrap().agreement.level;
+    until("the level is 10", async || level().await == 10).await;
     client.queue("q").send("hat".into(), SendOptions::default()).await.unwrap();
     let script = "posthaste work q --until-empty --store-result -- cat || posthaste receive q";
     assert_contains(&sh(&cluster.addresses, script).await.out, "hat");
