@@ -145,6 +145,7 @@ impl ReadQueue {
     }
 
     /// Wakes the oldest watcher of `key`, or all that wait for a broadcast.
+    #[inline(always)]
     fn wake<R>(&mut self, key: u64, effects: &mut Vec<Effect<R>>) {
         while let Some((token, _)) = self.oldest_watcher(key) {
             let is_broadcast = self.watches[&token].is_broadcast;

@@ -154,7 +154,7 @@ impl State {
                 self.redrive_message(existing?, *id, *position, to.as_deref())?;
                 Response::Done
             }
-            RequestKind::Remove(ids) => Response::Found(self.remove_by_id(name, ids.iter())),
+            RequestKind::Remove(ids) => Response::Found(self.remove_by_id(queue, ids.iter())),
             RequestKind::Note(lease, note) => {
                 Response::Settled(vec![self.add_note(queue, *lease, note)])
             }

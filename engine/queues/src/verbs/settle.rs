@@ -312,13 +312,12 @@ impl State {
         }
     }
 
-    /// Removes messages by id, whatever their state. Returns, for each id, whether one was found.
+    /// Removes messages by id, whatever their state. Returns, for each id, whether a message was found.
     pub(super) fn remove_by_id(
         &mut self,
-        name: &str,
+        queue: Option<QueueId>,
         ids: impl Iterator<Item = MessageId>,
     ) -> Vec<bool> {
-        let queue = self.queues.find(name);
         let remove = |id| {
             self.messages.work.charge_with_limit(1, 1);
             queue

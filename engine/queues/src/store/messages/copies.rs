@@ -183,7 +183,7 @@ impl Messages {
     }
 
     /// False if the message is sure to have no [`Extension`].
-    #[inline]
+    #[inline(always)]
     pub(crate) fn may_be_extended(&self, slot: Slot) -> bool {
         self.sharing.find(slot).is_some()
             || self.urgencies.find(slot).is_some()

@@ -53,7 +53,7 @@ impl<T: Clone + Default + PartialEq> SparseColumn<T> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn find(&self, number: u32) -> Option<&T> {
         match self.dense.chunks.get(chunk_of(number))? {
             Some(values) => Some(&values[number as usize % CHUNK_LEN]),
