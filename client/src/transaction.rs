@@ -106,10 +106,11 @@ impl Transaction {
         if let Ok(steps) = &mut self.steps {
             let (ordinal, options) = (steps.settle.len() as u32, SendOptions::default());
             let prepared = result.and_then(|body| {
+                let bytes = body.len();
                 let result = NewMessage::default().body(body);
                 self.client
                     .prepare_with_options(queue, result, &options)
-                    .map_err(|it| it.to_string())
+                    .map_err(|_| too_large(bytes))
             });
             match prepared {
                 Ok(result) => steps.results.push((ordinal, result)),
@@ -188,6 +189,9 @@ impl Transaction {
             };
             if let Some(reason) = reason_to_omit(&result).filter(|_| !steps.results.is_empty()) {
                 let results = std::mem::take(&mut Arc::make_mut(&mut steps).results);
+                let is_bad = matches!(result, Err(QueueError::BadValue(_)));
+                let largest = results.iter().map(|it| it.1.body.len()).max().filter(|_| is_bad);
+                let reason = largest.map_or(reason, too_large);
                 omitted.extend(results.iter().map(|it| (it.0, reason.clone())));
                 continue;
             }
@@ -250,6 +254,10 @@ fn choose_subscriptions(
 }
 
 /// Why a transaction may succeed without its results. A job does not run again for those.
+fn too_large(bytes: usize) -> String {
+    format!("the result has {bytes} bytes, which is more than the cluster's body_bytes_max")
+}
+
 fn reason_to_omit(result: &Result<Vec<Published>, QueueError>) -> Option<String> {
     match result.as_ref().err()? {
         QueueError::BadValue(bad) if bad.place.starts_with("a result") => Some(bad.problem.clone()),

@@ -14,6 +14,7 @@ use std::mem::{replace, take};
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::sync::{Notify, oneshot, watch};
 
 /// While Python is stalled, further warnings are dropped.
@@ -124,10 +125,11 @@ impl Shared {
     fn start_job(
         self: &Arc<Self>,
         number: u64,
-        queue: &Arc<str>,
+        (queue, source): (&Arc<str>, posthaste::Queue),
         delivery: Delivery,
     ) -> impl Future<Output = JobEnd> + use<> {
-        let ((end, ended), state) = (oneshot::channel(), Arc::<JobState>::default());
+        let handle = delivery.handle;
+        let ((end, mut ended), state) = (oneshot::channel(), Arc::<JobState>::default());
         let message = Message {
             job: Some(Arc::clone(&state)),
             ..Message::new(queue, Source::Received(delivery))
@@ -137,13 +139,17 @@ impl Shared {
         let mut guard = CancelOnDrop { shared: Arc::clone(self), number, state: Some(state) };
         let mut is_aborted = self.is_aborted.subscribe();
         async move {
-            let end = tokio::select! {
-                biased;
-                end = ended => {
-                    guard.disarm();
-                    end.ok()
+            let end = loop {
+                tokio::select! {
+                    biased;
+                    end = &mut ended => {
+                        guard.disarm();
+                        break end.ok();
+                    }
+                    _ = is_aborted.wait_for(|it| *it) => break None,
+                    // The handler keeps its lease, and so may still complete its job.
+                    () = source.cancelled(handle), if guard.state.is_some() => guard.cancel(),
                 }
-                _ = is_aborted.wait_for(|it| *it) => None,
             };
             end.unwrap_or_else(|| JobEnd::Interrupted("the worker was stopped".to_owned()))
         }
@@ -161,17 +167,21 @@ impl CancelOnDrop {
     fn disarm(&mut self) {
         self.state = None;
     }
-}
 
-impl Drop for CancelOnDrop {
-    fn drop(&mut self) {
-        let Some(state) = &self.state else { return };
+    fn cancel(&mut self) {
+        let Some(state) = self.state.take() else { return };
         state.is_cancelled.store(true, Ordering::Relaxed);
         self.shared.post(|events| {
             if events.started.remove(&self.number).is_none() {
                 events.cancelled.push(self.number);
             }
         });
+    }
+}
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.cancel();
     }
 }
 
@@ -211,6 +221,7 @@ impl Worker {
         shared.capacity.send_replace(capacity.unwrap_or(concurrency));
         let mut options = WorkOptions::default()
             .concurrency(concurrency)
+            .cancel_grace(Duration::MAX)
             .capacity(shared.capacity.subscribe())
             .on_event(move |it| observer.log(it));
         if let Some(lease) = lease {
@@ -239,7 +250,7 @@ impl Worker {
                 let (EndOnDrop(shared), mut number) = (&running, 0);
                 let handler = |delivery| {
                     number += 1;
-                    shared.start_job(number, &name, delivery)
+                    shared.start_job(number, (&name, queue.clone()), delivery)
                 };
                 let mut working = pin!(queue.run_jobs(options, shared.stop.notified(), handler));
                 let ended = tokio::select! {

@@ -5,6 +5,7 @@ import dataclasses
 import random
 import re
 import runpy
+import signal
 import time
 from collections import Counter
 from decimal import Decimal
@@ -78,7 +79,7 @@ def test_each_end_of_a_call_has_its_value_or_error(tasks, worker):
     assert value.send("(1, b'two', {3: None})").result() == (1, b"two", {3: None})
     assert value.send("other.follow_up('') or 0").result() == 0
     assert value.send("None").result() is None
-    for code, reason in [("object()", "cannot encode the object"), ("'x' * 2_000_000", "1048576")]:
+    for code, reason in [("object()", "cannot encode the object"), ("'x' * 2_000_000", "the result has 2000002 bytes")]:
         with pytest.raises(posthaste.ResultOmittedError, match=reason) as omitted:
             value.send(code).result()
         assert omitted.value.record["attempts"] == 1
@@ -183,6 +184,31 @@ def test_any_queue_serves_requests_and_replies(queue):
     assert newest.keys() == posthaste.JobRecord.__annotations__.keys()
 
 
+@pytest.mark.parametrize("completes", [True, False])
+def test_a_cancelled_handler_keeps_its_lease_and_completes_only_if_it_says_so(queue, completes):
+    def handler(message):
+        queue.cancel(message.id)
+        until(lambda: message.cancelled)
+        time.sleep(0.5)
+        states.append(queue.record(message.id)["state"])
+        if completes:
+            queue.complete(message, "done")
+
+    states, sent = [], queue.send("", track=True)
+    queue.work(handler, until_empty=True)
+    assert [*states, queue.record(sent.id)["state"]] == ["running", "completed" if completes else "cancelled"]
+
+
+def test_a_subscriber_finds_the_calls_of_its_topic(client):
+    app = posthaste.App()
+    task = app.task(lambda event: 7, name="seen", topic="events")
+    run_tasks(app)
+    client.queue("seen.events").update(keep_finished="1h")
+    published = client.topic("events").publish({})
+    run_tasks(app)
+    assert task.find(published.id).result(timeout="5s") == 7
+
+
 def test_the_ticks_of_a_periodic_task_are_jobs(queue, worker):
     worker("--queues=jobs", more="app.task(lambda: 7, name='tick', queue='jobs', cron='* * * * * *')")
     until(lambda: queue.records(state="completed"))
@@ -242,3 +268,25 @@ def test_records_agree_with_what_tasks_did_while_workers_and_nodes_are_killed(wo
     kinds = Counter(type(it).__name__ for it in ends)
     print(kinds, Counter(answers.values()))
     assert kinds["JobCancelledError"] > 0 and max(last_run.values()) > 1
+
+
+def test_an_async_call_that_swallows_the_loss_of_its_lease_runs_again(worker):
+    more = MORE + """
+async def swallow():
+    try:
+        call().progress("begun")
+        await asyncio.sleep(600 if call().attempt == 1 else 0)
+    except asyncio.CancelledError:
+        return "partial"
+    return "whole"
+"""
+    with Cluster(1) as cluster, cluster.as_default():
+        worker("--queues=jobs", "--lease=2s", "--processes=1", more=more)
+        awaited = load(more)["awaited"]
+        awaited.send("asyncio.sleep(0)").result()
+        jobs = [awaited.send("swallow()") for _ in range(4)]
+        until(lambda: all(it.record()["progress"] for it in jobs))
+        cluster._processes[1].send_signal(signal.SIGSTOP)
+        time.sleep(4)
+        cluster._processes[1].send_signal(signal.SIGCONT)
+        assert [it.result() for it in jobs] == ["whole"] * 4

@@ -106,6 +106,15 @@ impl ClusterState {
                 state.oldest_dropped.insert(name.clone(), oldest.info.dropped_at.millis());
             }
         }
+        for target in wanted.into_iter().flatten() {
+            if let Target::Queue(name) = target
+                && !state.queues.contains_key(name)
+                && let Ok(it @ CompletedJobs { kept: 1.., .. }) =
+                    client.queue(name).completed_jobs().await
+            {
+                state.completed.insert(name.clone(), it);
+            }
+        }
         state.read_topics(client, |name| is_wanted(Target::Topic(name.to_owned()))).await?;
         let usage = client.admin().usage().await?;
         let bound = usage.pool(Pool::State).map(|pool| pool.max);

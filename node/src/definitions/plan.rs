@@ -58,8 +58,10 @@ pub async fn plan(
     file: &Definitions,
     options: PlanOptions,
 ) -> Result<Plan, Error> {
-    // Only its settings tell whether workers use a queue that would be pruned.
-    let wanted = (!options.prune).then(|| file.named());
+    // Only its settings tell whether workers use a queue that would be pruned, and whether it has its own retention.
+    let cuts_records =
+        file.settings.keep_dropped_millis.is_some_and(|it| it < CompletedJobs::KEEP_MILLIS_DEFAULT);
+    let wanted = (!options.prune && !cuts_records).then(|| file.named());
     let cluster = ClusterState::read(client, wanted.as_ref()).await?;
     let (changes, problems) = compare(file, &cluster, options);
     check_none(problems).map(|()| Plan { changes }).map_err(Error::Problems)
@@ -235,14 +237,17 @@ impl<'a> Planner<'a> {
         [0, 1].map(|at| both[at].keep_finished_millis.unwrap_or_else(|| default(at)))
     }
 
-    /// Like [`check_loss`](Self::check_loss), for a change of the retention of a queue's completed jobs.
+    /// Like [`check_loss`](Self::check_loss), for a retention of completed jobs that some have outlived.
     fn check_completed(
         &mut self,
         line: Option<usize>,
         name: &str,
         [before, after]: [u64; 2],
     ) -> Option<String> {
-        let count = self.cluster.completed.get(name).filter(|_| after < before)?.kept;
+        let it = self.cluster.completed.get(name).filter(|_| after < before)?;
+        let age =
+            it.oldest.zip(self.cluster.now_millis).map(|(at, now)| now.saturating_sub(at.millis()));
+        let count = age.is_none_or(|it| it >= after).then_some(it.kept)?;
         let note = format!(
             "this erases up to {count} completed job(s) of queue `{name}`, with their results"
         );
@@ -303,8 +308,12 @@ impl<'a> Planner<'a> {
                 }),
                 false => self.check_keep_dropped(new.line, dropped, retentions),
             };
-            let erased =
-                self.check_completed(new.line, name, self.keep_finished_of([&before, &after]));
+            let mut kept = self.keep_finished_of([&before, &after]);
+            // Records outlive a queue that an idle timeout has deleted, and keep its retention until it gets another.
+            if old.is_none() && after.keep_finished_millis.or(after.keep_dropped_millis).is_some() {
+                kept[0] = u64::MAX;
+            }
+            let erased = self.check_completed(new.line, name, kept);
             let loss = note_of(loss, shortening.into_iter().chain(erased));
             self.add(action_for(old), new.line, step, differences).note =
                 note_of(loss, warnings::of_queue(name, &after));

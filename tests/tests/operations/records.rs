@@ -125,7 +125,7 @@ fn an_empty_note_erases_the_last() {
 }
 
 #[test]
-fn retries_add_nothing_to_records_beyond_a_quota_or_half_of_the_state_limit() {
+fn retries_add_nothing_to_records_beyond_a_quota_or_a_third_of_the_state_limit() {
     for (quota, limit) in [(Some(4 << 10), 1 << 20), (None, 48 << 10)] {
         let _lowered = LoweredBoundsGuard::new([("STATE_BYTES_MAX", limit)]);
         let mut it = Subject::with(|_| {});
@@ -135,6 +135,8 @@ fn retries_add_nothing_to_records_beyond_a_quota_or_half_of_the_state_limit() {
             let (leases, reason) = (it.receive(52).1, "e".repeat(500));
             it.act("q", Action::Nack { leases, delay_millis: 0, reason });
         }
+        let held = it.receive(1).1[0];
+        it.settle(held, Settlement::Return);
         let attempts = it.record(0).expect("it waits").attempts;
         let found = Vec::from_iter(
             attempts.iter().map(|it| (it.number, it.error.as_ref().map(|it| it.len()))),

@@ -191,6 +191,7 @@ class Task(Generic[P, R]):
         self._soft_time_limit = time_limit_seconds(options.get("soft_time_limit"))
         self._topic, self._match, self._where = options.get("topic"), options.get("match"), options.get("where", ())
         self._subscriber_queue = ".".join(filter(None, [app._name, self.name, "events"]))
+        self._finds_events = bool(self._topic)
         self._cron, self._tz = options.get("cron"), str(options.get("tz", "UTC"))
         self._options: SendOptions = {"priority": options.get("priority", 0), "track": options.get("track", True)}
         # Unlike the option of a call, the worker knows this one.
@@ -209,6 +210,7 @@ class Task(Generic[P, R]):
         """A copy of the task that sends with these options."""
         other = copy.copy(self)
         other.queue, other._options = queue or self.queue, self._options | options
+        other._finds_events &= not queue
         # Within a task, the error is left to `follow_up`, where it causes no retry.
         if not running_call.get(None):
             new_message("options", b"", other._options)
@@ -254,7 +256,8 @@ class Task(Generic[P, R]):
             raise InvalidArgumentError("give either the id of a call or key=")
         if not isinstance(key, str | None):
             raise TypeError(f"`key` must be a str, not {type(key).__name__}")
-        return Job()._bind(self._app._connector, self.queue, (id, key, self.name), self._decode_result)
+        queue = self._subscriber_queue if self._finds_events and key is None else self.queue
+        return Job()._bind(self._app._connector, queue, (id, key, self.name), self._decode_result)
 
     def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> str:
         """A call as text, for `App.send_many`. It may be stored, and sent by another process."""

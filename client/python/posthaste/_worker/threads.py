@@ -122,7 +122,8 @@ class ThreadRunner:
         try:
             if failure is not None:
                 raise failure
-            if not is_skipped:
+            # A handler may return early once it is told.
+            if not is_skipped and not message.cancelled:
                 job.succeed()
         except HandlerError as error:
             self._end(error)

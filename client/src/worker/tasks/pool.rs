@@ -230,7 +230,7 @@ impl<'a> Pool<'a> {
         &mut self,
         now: Duration,
         slot: usize,
-        end: Finished,
+        mut end: Finished,
         has_outputs: bool,
     ) {
         let process = &mut self.processes[slot];
@@ -244,7 +244,15 @@ impl<'a> Pool<'a> {
         } else if self.options.memory_bytes_max.is_some_and(|max| end.memory_bytes > max) {
             self.recycle(slot);
         }
-        let task = self.calls[&end.call].task;
+        let Call { task, lost_at, is_cancelled, .. } = self.calls[&end.call];
+        // It may have swallowed its interruption. Only a job that was cancelled may choose to complete.
+        if lost_at.is_some()
+            && !is_cancelled
+            && self.app.tasks[task].is_async
+            && end.outcome == Outcome::Succeeded
+        {
+            end.outcome = Outcome::Interrupted;
+        }
         if end.has_blocked {
             self.on_blocking(task);
         } else if end.outcome == Outcome::Succeeded {

@@ -72,25 +72,25 @@ impl State {
         self.messages.job(slot).is_some_and(|it| it.cancelled_by.is_some())
     }
 
-    /// Whether, when the command began, the queues had used half of the state limit, or a job's queue its quota. No
+    /// Whether, when the command began, the queues had used a third of the state limit, or a job's queue its quota. No
     /// admission bounds the histories of retries, so they stop growing well before they could displace anything.
     fn is_crowded(&self, slot: Slot) -> bool {
         let queue = self.messages[slot].queue;
         let quota = self.queues[queue].meta.quota_bytes();
         !self.is_made_up
-            && (self.accounts.bytes() >= self.quotas.state_bytes / 2
+            && (self.accounts.bytes() >= self.quotas.state_bytes / 3
                 || quota.is_some_and(|max| self.accounts.bytes_of(&self.queues, queue) >= max))
     }
 
-    /// While memory is short the new attempt replaces the last, so that no delivery needs more.
+    /// While memory is short the new attempt replaces the last but one. The last stays, as the new one may be undone.
     #[inline(never)]
     pub(super) fn begin_attempt(&mut self, slot: Slot) {
         let is_full = self.is_crowded(slot) || self.is_state_full();
         let (started, worker) = (self.now, self.worker.clone().filter(|_| !is_full));
         self.change_job(slot, |job| {
             let number = job.attempts.last().map_or(0, |it| it.number).saturating_add(1);
-            if is_full {
-                job.attempts.pop();
+            if is_full && job.attempts.len() >= 2 {
+                job.attempts.remove(job.attempts.len() - 2);
             } else if job.attempts.len() == ATTEMPTS_STORED_MAX {
                 job.attempts.remove(1);
             }

@@ -53,16 +53,17 @@ async fn apply_erases_no_completed_job_without_consent() {
     node.run("p send q hat --key a --track; p work q --until-empty --store-result -- cat", &[])
         .await;
     for (file, option) in [
-        ("queues.q.keep_finished = \"1h\"", ""),
+        ("queues.q.keep_finished = \"1ms\"", ""),
         ("queues.q.keep_dropped = \"0s\"", ""),
         ("settings.keep_dropped = \"0s\"\n[queues.q]", ""),
+        ("settings.keep_dropped = \"0s\"", ""),
         ("[queues.other]", "--prune"),
     ] {
         let script = format!("echo '{file}' > f; ! p apply f {option}");
         node.run(&script, &["erases up to 1 completed job(s) of queue `q`"]).await;
     }
-    let script =
-        "p job wait q --key a; p apply f --prune --delete-messages; ! p job show q --key a";
+    let script = "echo 'queues.q.keep_finished = \"1h\"' | p apply -; p job wait q --key a
+        p apply f --prune --delete-messages; ! p job show q --key a";
     node.run(script, &["hat", "no such job"]).await;
 }
 
@@ -70,21 +71,13 @@ async fn apply_erases_no_completed_job_without_consent() {
 async fn a_cancelled_program_gets_sigterm_and_does_not_run_again() {
     let node = Node::start().await;
     let script = "p send q hat --key a --track
-        p work q --until-empty -- sh -c 'trap \"echo is told; exit 1\" TERM; posthaste job cancel q --key a; sleep 600 & wait'
+        p work q --until-empty -- sh -c 'trap \"echo is told; exit 0\" TERM; posthaste job cancel q --key a; sleep 600 & wait'
         p job show q --key a; p list";
     node.run(
         script,
         &["is told", "was cancelled, so attempt 1 is stopped", "state      cancelled"],
     )
     .await;
-}
-
-#[tokio::test]
-async fn a_cancelled_program_that_succeeds_has_completed() {
-    let script = "p send q hat --key a --track
-        p work q --until-empty --store-result -- sh -c 'trap \"echo charged; exit 0\" TERM; posthaste job cancel q --key a >&2; sleep 600 & wait'
-        p job wait q --key a";
-    Node::start().await.run(script, &["charged"]).await;
 }
 
 #[tokio::test]
@@ -119,7 +112,7 @@ async fn a_wait_outlasts_its_leader_and_a_result_a_restart() {
     let (first, again, second, ()) = tokio::join!(wait(0), wait(0), wait(1), work);
     let second = second.unwrap().unwrap();
     assert_eq!((second.info.state, second.result), (JobState::Completed, None));
-    assert_contains(&second.info.result_omitted.unwrap(), "1048576");
+    assert_contains(&second.info.result_omitted.unwrap(), "the result has 1048577 bytes");
     cluster.kill_all();
     cluster.start_all(&[]);
     for it in [first, again, queue.record(ids[0]).await] {

@@ -143,7 +143,7 @@ impl State {
         progress
     }
 
-    /// A filter with nothing but an id also erases that completed job.
+    /// A filter with nothing but an id also erases the completed jobs with that id.
     pub(in crate::verbs) fn discard_dropped(
         &mut self,
         name: &str,
@@ -151,7 +151,9 @@ impl State {
     ) -> DroppedProgress {
         let DroppedFilter { id, up_to, .. } = filter;
         let is_by_id = filter == DroppedFilter { id, up_to, ..DroppedFilter::default() };
-        let is_erased = is_by_id && id.is_some_and(|id| self.erase_job_by_id(name, id, up_to));
+        let erase =
+            |_: &u32| is_by_id && id.is_some_and(|id| self.erase_job_by_id(name, id, up_to));
+        let erased = (0..MOVES_PER_ENTRY_MAX.get()).take_while(erase).count();
         let Selection { matches, filter, has_more } = self.select_dropped(name, filter);
         for &(slot, _) in &matches {
             self.resolve_loss(slot);
@@ -160,7 +162,7 @@ impl State {
         self.dropped.ledger.totals.deleted += matches.len() as u64;
         self.recount_dropped();
         DroppedProgress {
-            count: matches.len() as u64 + u64::from(is_erased),
+            count: (matches.len() + erased) as u64,
             rest: has_more.then_some(filter),
             is_blocked: false,
         }

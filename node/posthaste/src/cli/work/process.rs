@@ -29,9 +29,8 @@ impl ProcessGroup {
     }
 
     /// Gives the processes time to exit, such as a `tee` that still writes the program's log.
-    /// Returns whether all have exited.
-    pub(super) async fn wait_for_exit(&self, leader: &mut Child) -> bool {
-        timeout(TERMINATION_TIMEOUT, self.emptied(leader)).await.is_ok()
+    pub(super) async fn wait_for_exit(&self, leader: &mut Child) {
+        let _has_exited = timeout(TERMINATION_TIMEOUT, self.emptied(leader)).await;
     }
 
     /// Completes when all processes have exited.

@@ -173,6 +173,7 @@ impl Program {
         let mut deadline = pin!(async {
             let end = tokio::select! {
                 end = self.deadline() => end,
+                // A script whose command the signal has ended may still exit with 0, so that counts for nothing.
                 () = queue.cancelled(delivery.handle) => JobEnd::LeaseLost,
             };
             group.terminate();
@@ -184,7 +185,6 @@ impl Program {
             end = &mut deadline => end,
             never = feed => never,
         };
-        let is_cancelled = matches!(end, JobEnd::LeaseLost);
         if matches!(end, JobEnd::Succeeded) {
             let feed = async {
                 tokio::join!(input.feed(&delivery.message.body), self.warn_of_leftovers());
@@ -197,12 +197,8 @@ impl Program {
                 never = feed => never,
             };
         }
-        let has_exited = group.wait_for_exit(&mut child).await;
-        // Its work is done, in spite of the cancellation.
-        match is_cancelled && has_exited && child.wait().await.is_ok_and(|it| it.success()) {
-            true => JobEnd::Succeeded,
-            false => end,
-        }
+        group.wait_for_exit(&mut child).await;
+        end
     }
 
     async fn warn_of_leftovers(&self) {

@@ -327,7 +327,11 @@ impl QueueModel {
         if let (None, None, None, None, None, Some(id)) =
             (restore, after, filter.cause, filter.since_millis, filter.until_millis, filter.id)
         {
-            progress.count += u64::from(self.erase_completed(name, id, filter.up_to));
+            while progress.count < MOVES_PER_ENTRY_MAX.get().into()
+                && self.erase_completed(name, id, filter.up_to)
+            {
+                progress.count += 1;
+            }
         }
         let up_to = filter.up_to.or(all.keys().last().copied());
         filter.up_to = up_to;

@@ -67,7 +67,7 @@ impl QueueModel {
     pub(super) fn is_crowded(&self, queue: QueueNumber) -> bool {
         let in_queues = self.state_bytes_without_sessions() - self.backlog_and_expiring_bytes().1;
         let quota = self.queues[queue].settings.share_bytes;
-        in_queues >= self.pools.state_bytes_max / 2
+        in_queues >= self.pools.state_bytes_max / 3
             || quota.is_some_and(|max| self.queue_use(queue).bytes >= max)
     }
 
@@ -76,7 +76,7 @@ impl QueueModel {
         self.change_job(queue, position, |job| {
             let number = 1 + job.attempts.last().map_or(0, |it| it.number);
             match job.attempts.len() {
-                _ if is_full => drop(job.attempts.pop()),
+                count @ 2.. if is_full => drop(job.attempts.remove(count - 2)),
                 6 => drop(job.attempts.remove(1)),
                 _ => {}
             }
