@@ -23,6 +23,7 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ("Dropped", "checkers/oracle/queues/dropped.rs", "Inquiry::Dropped "),
     ("DroppedStatus", "checkers/oracle/queues/dropped.rs", "Inquiry::DroppedStatus"),
     ("is_body_unreadable", "../../tests/tests/queue_model/topics.rs", "is_body_unreadable"),
+    ("Defer", "../../tests/tests/queue_model/operations.rs", "Settlement::Defer"),
     ("ReceiveAs", JOBS, "Action::ReceiveAs"),
     ("Note", JOBS, "Action::Note"),
     ("Cancel", JOBS, "Action::Cancel"),
