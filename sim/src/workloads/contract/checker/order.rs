@@ -116,6 +116,11 @@ impl Queue<'_> {
         let leap_ms = if self.conditions.expects_leap_second { 1_000 } else { 0 };
         let late_ms = self.conditions.clocks.late_ms(from, to).saturating_add(leap_ms);
         let error_ms = late_ms.saturating_add(self.conditions.early_ms(from, to));
+        // A publish that is stored after its date has no delay of its own, so its copies get that of their queue.
+        let may_be_past = older.message.is_dated
+            && older.message.subject.is_some()
+            && older.span.to.saturating_add(error_ms) >= from + own_ms;
+        let own_ms = own_ms.max(if may_be_past { self.first_limits().copy_delay_ms } else { 0 });
         (older.span.to + own_ms).saturating_add(error_ms) <= to
     }
 
