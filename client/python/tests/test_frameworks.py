@@ -190,7 +190,7 @@ def test_one_trace_spans_a_django_request_and_its_task(posthaste_cluster, module
     assert request(server, "GET", "/users/ann") == 200
     module(*DJANGO_WORKER).expect("welcome, ann")
     assert_trace(tmp_path, "GET users/<name>", "send default", "process default")
-    module("django", "test", "mysite").expect(r"Ran 6 tests.*\s+OK")
+    module("django", "test", "mysite").expect(r"Ran 7 tests.*\s+OK")
 
 
 KILLED = """
