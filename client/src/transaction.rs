@@ -107,7 +107,7 @@ impl Transaction {
             let (ordinal, options) = (steps.settle.len() as u32, SendOptions::default());
             let prepared = result.and_then(|body| {
                 let bytes = body.len();
-                let result = NewMessage::default().body(body);
+                let result = NewMessage::default().header(queues::RESULT_HEADER, "").body(body);
                 self.client
                     .prepare_with_options(queue, result, &options)
                     .map_err(|_| too_large(bytes))

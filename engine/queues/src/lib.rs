@@ -65,6 +65,8 @@ pub use protocol::failure::{Backoff, Failure, FailureCause};
 pub use protocol::group_header::GROUP_HEADER;
 pub use protocol::inquiry::Inquiry;
 pub use protocol::invalid::{BadValue, Invalid};
+#[doc(hidden)]
+pub use protocol::job::RESULT_HEADER;
 pub use protocol::job::{
     Attempt, AttemptOutcome, Cancellation, CompletedJobs, JobInfo, JobNote, JobPage, JobRef,
     JobState,

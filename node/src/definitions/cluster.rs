@@ -35,7 +35,7 @@ pub struct Export {
 /// # Errors
 /// The cluster cannot be read.
 pub async fn export(client: &Client) -> Result<Export, Error> {
-    let state = ClusterState::read(client, None).await?;
+    let state = ClusterState::read(client, &Definitions::default(), true).await?;
     let lacks_users = state.caller.is_some() && !state.sees_users();
     let mut definitions = state.definitions;
     definitions.settings.keep_dropped_millis.take_if(|it| *it == KeepDropped::DEFAULT.0);
@@ -78,13 +78,19 @@ pub(super) struct ClusterState {
 }
 
 impl ClusterState {
-    /// Reads the cluster, with the settings of the `wanted` queues and topics, or of all.
+    /// Reads the cluster, with the settings of the queues and topics that `file` affects, or with `reads_all` of all.
     pub(super) async fn read(
         client: &Client,
-        wanted: Option<&BTreeSet<Target>>,
+        file: &Definitions,
+        reads_all: bool,
     ) -> Result<Self, Error> {
+        // A default below that of completed jobs applies to those of any queue without its own.
+        let default = file.settings.keep_dropped_millis;
+        let reads_all =
+            reads_all || default.is_some_and(|it| it < CompletedJobs::KEEP_MILLIS_DEFAULT);
+        let named = file.named();
         let mut state = Self { caller: client.admin().whoami().await?, ..Self::default() };
-        let is_wanted = |target: Target| wanted.is_none_or(|wanted| wanted.contains(&target));
+        let is_wanted = |target: Target| reads_all || named.contains(&target);
         state.dropped = client.dropped_status().await?;
         // Their settings tell whether a change of the default retention affects them.
         let keeping = BTreeSet::from_iter(state.dropped.queues.iter().map(|it| it.0.clone()));
@@ -106,7 +112,7 @@ impl ClusterState {
                 state.oldest_dropped.insert(name.clone(), oldest.info.dropped_at.millis());
             }
         }
-        for target in wanted.into_iter().flatten() {
+        for target in &named {
             if let Target::Queue(name) = target
                 && !state.queues.contains_key(name)
                 && let Ok(it @ CompletedJobs { kept: 1.., .. }) =

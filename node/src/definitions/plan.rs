@@ -58,11 +58,8 @@ pub async fn plan(
     file: &Definitions,
     options: PlanOptions,
 ) -> Result<Plan, Error> {
-    // Only its settings tell whether workers use a queue that would be pruned, and whether it has its own retention.
-    let cuts_records =
-        file.settings.keep_dropped_millis.is_some_and(|it| it < CompletedJobs::KEEP_MILLIS_DEFAULT);
-    let wanted = (!options.prune && !cuts_records).then(|| file.named());
-    let cluster = ClusterState::read(client, wanted.as_ref()).await?;
+    // Only its settings tell whether workers use a queue that would be pruned.
+    let cluster = ClusterState::read(client, file, options.prune).await?;
     let (changes, problems) = compare(file, &cluster, options);
     check_none(problems).map(|()| Plan { changes }).map_err(Error::Problems)
 }

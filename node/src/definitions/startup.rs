@@ -44,7 +44,7 @@ pub async fn apply_at_start(
     let (mut startup, digests) = (Startup::default(), file.digests());
     let options = PlanOptions { is_unattended: true, ..PlanOptions::default() };
     'plan: loop {
-        let cluster = ClusterState::read(client, Some(&file.named())).await?;
+        let cluster = ClusterState::read(client, file, false).await?;
         let (changes, problems) = compare(file, &cluster, options);
         // Read after the plan, so that no planned change reverts what was done since the file was applied.
         let applied = client.admin().applied_definitions().await?;

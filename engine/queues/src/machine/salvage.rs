@@ -8,6 +8,7 @@
 use super::Queues;
 use crate::protocol;
 use crate::protocol::accounting::RemovalCause;
+use crate::protocol::job::RESULT_HEADER;
 use crate::protocol::message::{LeaseRef, ReceiveMode};
 use crate::protocol::operation::{Precondition, Settlement};
 use crate::protocol::outcome::{Outcome, Refusal};
@@ -17,7 +18,7 @@ use crate::protocol::request::{
 use crate::protocol::response::RefusalCause;
 use crate::protocol::settings::QueueSettings;
 use crate::protocol::transaction::TransactionView;
-use crate::protocol::views::{MessageView, SentMessageView};
+use crate::protocol::views::{MessageView, SentMessageView, headers_of};
 use crate::state::queue::Queue;
 use crate::store::key::MessageIdMask;
 use crate::store::message::Slot;
@@ -148,9 +149,10 @@ impl SalvagedQueues {
         state.finish_request();
     }
 
-    /// Saves a message whose body compaction has copied out of a lost entry.
+    /// Saves a message whose body compaction has copied out of a lost entry. A result is lost with its acknowledgement.
     pub(crate) fn adopt_body(&mut self, from: Position, to: CommandContext, body: &[u8]) {
-        let message = MessageView::parse(body).ok();
+        let is_result = headers_of(body).any(|it| it.0 == RESULT_HEADER.as_bytes());
+        let message = MessageView::parse(body).ok().filter(|_| !is_result);
         let Some(sent) = message.and_then(|it| SentMessageView::new(body, 0..body.len(), &it))
         else {
             return;
@@ -384,4 +386,36 @@ fn describe(cause: RefusalCause) -> String {
         RefusalCause::Full(full) => full.to_string(),
     };
     format!("refused, perhaps also by the old cluster: {cause}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Message;
+    use engine::hlc::Hlc;
+    use engine::ids::Term;
+
+    #[test]
+    fn a_relocated_result_does_not_become_a_message() {
+        for (header, count) in [("kind", 1), (RESULT_HEADER, 0)] {
+            let message = Message {
+                id: MessageId([1; 16]),
+                from: String::new(),
+                to: "q".into(),
+                sent_at: Hlc::ZERO,
+                headers: alloc::vec![(header.into(), String::new())],
+                body: Vec::new(),
+            };
+            let to = CommandContext {
+                term: Term(1),
+                index: LogIndex(9),
+                log_time: Hlc::ZERO,
+                offset: 0,
+            };
+            let mut salvaged = SalvagedQueues::new(&Limits::default());
+            salvaged.machine.advance(to.index, to.log_time);
+            salvaged.adopt_body(Position::default(), to, &message.encode());
+            assert_eq!(salvaged.bodies().len(), count);
+        }
+    }
 }

@@ -141,6 +141,9 @@ impl AttemptOutcome {
     }
 }
 
+/// Marks a message that is the result of a job, so that a salvage does not deliver it.
+pub const RESULT_HEADER: &str = "posthaste:result";
+
 /// What a consumer tells about its attempt, in up to 128 bytes. An empty text erases it, as does the next attempt.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]

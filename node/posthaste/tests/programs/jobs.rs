@@ -1,10 +1,10 @@
 //! Jobs, through the library and the programs.
 
 use crate::delivery::Node;
-use crate::secured::{as_user, pass_file, run_ok_as_user, start_secured};
+use crate::secured::{as_user, connect, pass_file, run_ok_as_user, start_secured};
 use crate::shell::sh;
 use crate::support::*;
-use client::{JobState, NodeId, SendOptions};
+use client::{Client, JobState, NodeId, Options, Pass, SendOptions, Settlement};
 
 #[tokio::test]
 async fn the_command_line_shows_awaits_and_cancels_jobs() {
@@ -65,6 +65,39 @@ async fn apply_erases_no_completed_job_without_consent() {
     let script = "echo 'queues.q.keep_finished = \"1h\"' | p apply -; p job wait q --key a
         p apply f --prune --delete-messages; ! p job show q --key a";
     node.run(script, &["hat", "no such job"]).await;
+}
+
+#[tokio::test]
+async fn apply_guards_the_records_that_have_outlived_their_queue() {
+    let script = "p send q hat --track; p receive q --ack; p queue change q --max-unused 1s
+        while p list | grep -qw q; do sleep 0.2; done
+        echo 'queues.q.keep_finished = \"1ms\"' > f; ! p apply f && ! p apply f --prune && p job list q";
+    Node::start().await.run(script, &["erases up to 1 completed job(s)", "  completed  "]).await;
+}
+
+#[tokio::test]
+async fn a_record_hides_why_its_job_failed_in_a_queue_that_the_reader_may_not_browse() {
+    let cluster = start_secured(1);
+    let (admin, user) = (pass_file(&cluster), cluster.file("user"));
+    run_ok_as_user(&admin, &["user", "add", "u", "--browse", "q", "--out", &user]);
+    run_ok_as_user(
+        &admin,
+        &["queue", "create", "q", "--max-deliveries", "1", "--dead-letter", "private"],
+    );
+    let client = connect(&cluster).await;
+    let id =
+        client.queue("q").send("hat".into(), SendOptions::default().tracked()).await.unwrap().id;
+    for (name, reason) in [("q", "own"), ("private", "secret")] {
+        let queue = client.queue(name);
+        let handle = queue.receive(1, LEASE).await.unwrap()[0].delivery.handle;
+        queue.settle(&[(handle, Settlement::Reject)]).reason(reason).await.unwrap();
+    }
+    let reader =
+        Client::connect_as(Pass::read(user.as_ref()).unwrap(), Options::default()).await.unwrap();
+    for (client, sees_it) in [(client, true), (reader, false)] {
+        let shown = format!("{:?}", client.queue("q").record(id).await.unwrap());
+        assert_eq!((shown.contains("own"), shown.contains("secret")), (true, sees_it), "{shown}");
+    }
 }
 
 #[tokio::test]
