@@ -128,7 +128,7 @@ impl Shop<'_> {
             user.pause(200).await;
             let from = user.now_ms();
             let Some(number) = self.send(QUEUE, user.pick(&[0, 0, 0, 700])).await else {
-                // An earlier attempt may still be stored, so this producer ends. The cluster's disks may be full too.
+                // An earlier attempt may still be stored, so this producer ends.
                 let refusal = (self.user.count(QUEUE).await.1 == 0).then(|| (from, user.now_ms()));
                 return self.history.borrow_mut().refusals.extend(refusal);
             };

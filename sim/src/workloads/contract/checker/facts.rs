@@ -202,7 +202,9 @@ impl Conditions<'_> {
 
     /// How early a deadline may come that runs between these times.
     pub(super) fn early_ms(&self, from: u64, to: u64) -> u64 {
-        self.clocks.early_ms(from, to).saturating_add(self.tolerance_ms(to))
+        // A new leader that was cut off while log time slewed has not given up that second yet.
+        let leap_ms = if self.expects_leap_second { 1_000 } else { 0 };
+        self.clocks.early_ms(from, to).saturating_add(self.tolerance_ms(to) + leap_ms)
     }
 
     pub(super) const fn may_be_at_level_10(&self, at_ms: u64) -> bool {

@@ -428,6 +428,17 @@ fn a_send_that_is_repeated_after_a_purge_has_a_new_time_to_live() {
 }
 
 #[test]
+fn a_delay_may_end_a_second_early_near_a_leap_second() {
+    for (expects_leap_second, at_ms, expected) in
+        [(true, 2_000, ""), (true, 1_000, "early"), (false, 2_000, "early")]
+    {
+        let conditions = Conditions { expects_leap_second, ..Conditions::default() };
+        let message = Item { delay_ms: 3_000, ..item(0) };
+        assert_eq!(finding_under(conditions, NONE, message, vec![ack(at_ms, 0)]), expected);
+    }
+}
+
+#[test]
 fn an_expiry_may_be_a_second_late_after_an_outage_near_a_leap_second() {
     let outage = &[Span { from: 100, to: 900 }][..];
     for (outages, expects_leap_second, at_ms, expected) in [
