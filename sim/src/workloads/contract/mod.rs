@@ -152,6 +152,9 @@ impl History {
             level_11_from_ms: observations.level_11_from_ms,
             unseen_lease_ms: self.unseen_lease_ms,
         };
+        let without_leap = Conditions { expects_leap_second: false, ..conditions };
+        engine::probes::Probe("only a leap second explains what applications have seen")
+            .hit_if(expects_leap_second && checker::check(&self.events, without_leap).is_err());
         checker::check(&self.events, conditions)
     }
 

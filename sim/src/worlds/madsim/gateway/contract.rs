@@ -312,7 +312,10 @@ fn decode(request: &Request, response: &Response) -> Answer {
             Probe("a result sent over HTTP is too large for its queue").hit();
             return Answer::Refused;
         }
-        507 if response.body.contains(r#""code":"disk_full""#) => return Answer::Unavailable,
+        507 if response.body.contains(r#""code":"disk_full""#) => {
+            Probe("a full disk refuses an application over HTTP").hit();
+            return Answer::Unavailable;
+        }
         507 => return Answer::Full,
         _ => return Answer::Unknown,
     }
