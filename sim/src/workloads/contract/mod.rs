@@ -145,6 +145,7 @@ impl History {
                 .map(|(from, to)| Span { from, to: to.min(end_ms) }),
             clocks: ClockErrors(&errors),
             expects_leap_second,
+            elections_ms: &observations.elections_ms,
             steady_until_ms: match expects_leap_second {
                 true => 0,
                 false => clock_faults::steady_until_ms(scenario).min(end_ms),

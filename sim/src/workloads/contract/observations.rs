@@ -1,9 +1,9 @@
-//! What the committed log says about the feature level and the voters. The contract depends on both.
+//! What the committed log says about the feature level, the voters and the leaders. The contract depends on them.
 
 use crate::history::CommittedLog;
 use crate::scenario::Scenario;
 use engine::agreement::{LEVEL_MAX, LEVEL_SAFE_DEFAULTS};
-use engine::ids::{LogIndex, NodeId};
+use engine::ids::{LogIndex, NodeId, Term};
 use engine::raft::Membership;
 
 #[derive(Clone, Debug)]
@@ -14,6 +14,9 @@ pub(crate) struct Observations {
     level_11_index: Option<LogIndex>,
     /// Each membership after the founding one, and when it was first seen.
     pub(super) memberships: Vec<(u64, Membership)>,
+    last_term: Term,
+    /// When the first entry of each leader was seen.
+    pub(super) elections_ms: Vec<u64>,
 }
 
 impl Observations {
@@ -24,6 +27,8 @@ impl Observations {
             level_11_from_ms: if (1..=scenario.machines()).any(is_old) { u64::MAX } else { 0 },
             level_11_index: None,
             memberships: Vec::new(),
+            last_term: Term(0),
+            elections_ms: Vec::new(),
         }
     }
 
@@ -35,7 +40,8 @@ impl Observations {
         membership_at: impl Fn(LogIndex) -> (LogIndex, &'a Membership),
     ) {
         while let Some(entry) = log.entry(self.last_index.next()) {
-            self.last_index = entry.index;
+            self.elections_ms.extend((entry.term != self.last_term).then_some(now_ms));
+            (self.last_index, self.last_term) = (entry.index, entry.term);
             if let Some(it) = entry.agreement().filter(|it| it.level >= LEVEL_SAFE_DEFAULTS) {
                 self.level_11_index.get_or_insert(entry.index);
                 self.note_level(now_ms, it.level);

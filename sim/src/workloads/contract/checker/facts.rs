@@ -184,6 +184,8 @@ pub(crate) struct Conditions<'a> {
     pub(crate) clocks: super::clocks::ClockErrors<'a>,
     /// Time is then known only to a second, so after an outage log time may be that far behind.
     pub(crate) expects_leap_second: bool,
+    /// When each leader was first seen to commit.
+    pub(crate) elections_ms: &'a [u64],
     /// Until then log time has run without a break.
     pub(crate) steady_until_ms: u64,
     /// Before that time the cluster may have been at feature level 10.
@@ -203,7 +205,8 @@ impl Conditions<'_> {
     /// How early a deadline may come that runs between these times.
     pub(super) fn early_ms(&self, from: u64, to: u64) -> u64 {
         // A new leader that was cut off while log time slewed has not given up that second yet.
-        let leap_ms = if self.expects_leap_second { 1_000 } else { 0 };
+        let has_election = || self.elections_ms.iter().any(|at| (from..=to).contains(at));
+        let leap_ms = if self.expects_leap_second && has_election() { 1_000 } else { 0 };
         self.clocks.early_ms(from, to).saturating_add(self.tolerance_ms(to) + leap_ms)
     }
 

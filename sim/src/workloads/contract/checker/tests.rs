@@ -428,11 +428,15 @@ fn a_send_that_is_repeated_after_a_purge_has_a_new_time_to_live() {
 }
 
 #[test]
-fn a_delay_may_end_a_second_early_near_a_leap_second() {
-    for (expects_leap_second, at_ms, expected) in
-        [(true, 2_000, ""), (true, 1_000, "early"), (false, 2_000, "early")]
-    {
-        let conditions = Conditions { expects_leap_second, ..Conditions::default() };
+fn a_delay_may_end_a_second_early_only_at_an_election_near_a_leap_second() {
+    for (expects_leap_second, election_ms, at_ms, expected) in [
+        (true, 500, 2_000, ""),
+        (true, 500, 1_000, "early"),
+        (true, 2_500, 2_000, "early"),
+        (false, 500, 2_000, "early"),
+    ] {
+        let elections_ms = &[election_ms];
+        let conditions = Conditions { expects_leap_second, elections_ms, ..Conditions::default() };
         let message = Item { delay_ms: 3_000, ..item(0) };
         assert_eq!(finding_under(conditions, NONE, message, vec![ack(at_ms, 0)]), expected);
     }
