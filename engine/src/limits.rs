@@ -39,6 +39,10 @@ pub const JOB_NOTE_BYTES_MAX: usize = 128;
 pub const LATEST_ATTEMPTS_MAX: usize = 4;
 /// The most jobs, or cancellations, in the response to one read.
 pub const JOBS_PER_READ_MAX: usize = 256;
+/// The longest name of a tenant, in bytes.
+pub const TENANT_BYTES_MAX: usize = 128;
+/// The longest period of a rate, and the longest time in which its burst builds up.
+pub const RATE_PERIOD_MILLIS_MAX: u64 = 31 * 24 * 60 * 60 * 1_000;
 /// While the state is at its bound, a dead letter keeps only this much of its reason, and so weighs no more than it did
 /// under its lease.
 pub const REASON_BYTES_WHEN_FULL_MAX: usize = 96;

@@ -12,6 +12,7 @@ mod lasting;
 mod missed;
 mod records;
 mod room;
+mod tenants;
 mod transient;
 
 use engine::agreement::{LEVEL_MAX, LEVEL_OPERATIONS};

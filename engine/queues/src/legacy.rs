@@ -203,5 +203,7 @@ old_rules! {
         tasks_share_keys,
         /// A dropped message stays a recent loss after it is restored or discarded.
         losses_are_never_resolved,
+        /// The header that names a tenant is one like any other.
+        tenants_are_ignored,
     }
 }

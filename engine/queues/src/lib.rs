@@ -80,6 +80,7 @@ pub use protocol::outcome::{
     Accepted, DeliveryInfo, Description, Lease, Outcome, OutcomeDetail, QueueInfo, Redrive,
     RedriveSkippedMessages, RedriveState, Refusal, Settled,
 };
+pub use protocol::rate::Rate;
 pub use protocol::reorder::{
     ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, order_by_sent_at, queue_and_reorder_window,
     reorder_buffer_list_cursor,
@@ -93,6 +94,7 @@ pub use protocol::send_key::{SQS_DEDUPLICATION_HEADER, TASK_HEADER};
 #[doc(hidden)]
 pub use protocol::settings::Setting;
 pub use protocol::settings::{QueueSettings, Retention};
+pub use protocol::tenant::{HeldBack, HeldBy, TENANT_HEADER, TenantInfo, TenantLimits, TenantPage};
 pub use protocol::topic::{
     Condition, Filter, FilterScope, Origin, SUBJECT_HEADER, SeekTo, Subscription,
     SubscriptionSettings, SubscriptionsOf, Target, TopicDescription, TopicInfo, TopicSettings,

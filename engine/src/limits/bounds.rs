@@ -20,6 +20,8 @@ crate::bounds! {
     EXPIRIES_PER_ADVANCE_MAX: usize = 16_384, lowest 1;
     /// The most dead letters that a redrive moves to another queue while one log entry is applied.
     MOVES_PER_ENTRY_MAX: u32 = 4_096, lowest 1;
+    /// The most tenants and queues whose rate or snooze is reconsidered while one log entry is applied.
+    HOLDS_ENDED_PER_ENTRY_MAX: usize = 4_096, lowest 1;
     /// The most unused queues that are checked for automatic deletion while one log entry is applied.
     ENDINGS_PER_ENTRY_MAX: usize = 256, lowest 1;
     /// The base budget for removing expired message ids from the deduplication table while one log entry is applied.
@@ -102,7 +104,7 @@ crate::bounds! {
     REPLAYED_PER_ENTRY_MAX: u64 = 4_096, lowest 1;
     /// A replay waits while its queue has this many available and delayed messages.
     REPLAY_BACKLOG_TARGET: u64 = 16_384, lowest 1;
-    /// The most topics or subscriptions in one page of a list.
+    /// The most topics, subscriptions or tenants in one page of a list.
     LISTED_PER_PAGE_MAX: usize = 1_024, lowest 1;
     /// No more subscriptions or filter policies are added to a page that has this many bytes.
     PAGE_BYTES_TARGET: u64 = 1024 * 1024, lowest 1;
@@ -155,6 +157,8 @@ crate::bounds! {
     REQUESTS_MAX: u64 = u32::MAX as u64, lowest 2;
     /// The default limit on the total size of pending queries, and of responses that wait for disk reads.
     WAITING_BYTES_MAX: usize = super::WAITING_BYTES_MAX, lowest 500;
+    /// The most tenants of one queue that have limits of their own.
+    OVERRIDES_PER_QUEUE_MAX: usize = 10_000, lowest 1;
     /// How many redrives (moves of dead letters back to a queue) each queue keeps in its history.
     REDRIVES_MAX: usize = 10, lowest 1;
 

@@ -39,6 +39,12 @@ pub mod weight {
     pub const JOB_KEY_BYTES: u64 = 128;
     /// The accounted size of each text of a job, not counting its bytes.
     pub const JOB_TEXT_OVERHEAD_BYTES: u64 = 32;
+    /// The additional accounted size of a message with a tenant, not counting the name. Since level 11.
+    pub const TENANCY_BYTES: u64 = 192;
+    /// The accounted size of a tenant with messages in a queue, and of a tenant's own limits, not counting the name.
+    pub const TENANT_BYTES: u64 = 320;
+    /// The accounted size of a tenant's snooze, and of its debt under a rate.
+    pub const TENANT_DEBT_BYTES: u64 = 288;
     /// The accounted size of a deduplication key.
     pub const DEDUP_KEY_BYTES: u64 = 352;
     /// The additional accounted size of a key whose text is kept, not counting its bytes. Since level 9.
@@ -64,7 +70,7 @@ pub mod weight {
     pub const PENDING_COPIES_OVERHEAD_BYTES: u64 = 64;
     /// The accounted size of each replay in that list.
     pub const PENDING_COPY_BYTES: u64 = 8;
-    /// The accounted size of the delay that a dropped message keeps.
+    /// The accounted size of the delay that a dropped message keeps, and of the mark of a snoozed message.
     pub const DROPPED_DELAY_BYTES: u64 = 64;
     /// The accounted size of a subscription, not counting its texts, conditions and attributes.
     pub const SUBSCRIPTION_OVERHEAD_BYTES: u64 = 512;

@@ -100,7 +100,7 @@ fn wanted(stream: &mut Stream, run: &Run, queue: usize) -> JobRef {
     }
 }
 
-fn holder(run: &Run, held: LeaseRef) -> Option<usize> {
+pub(super) fn holder(run: &Run, held: LeaseRef) -> Option<usize> {
     QUEUES
         .iter()
         .position(|it| run.model.browse(it).iter().any(|it| it.receipt.position == held.position))

@@ -8,6 +8,7 @@
 
 mod jobs;
 mod operations;
+mod tenants;
 mod topics;
 
 use engine::agreement::{Agreement, LEVEL_MAX};
@@ -77,7 +78,10 @@ impl Model {
             _ => (None, Vec::new()),
         };
         self.is_configured |= !put.is_empty()
-            || matches!(action, Some(Action::Create(_) | Action::Update(_)))
+            || matches!(
+                action,
+                Some(Action::Create(_) | Action::Update(_) | Action::LimitTenant(..))
+            )
             || matches!(&action, Some(Action::Send(all)) if all[0].1.ttl_millis.is_some() || all.iter().any(|it| it.1.key.is_some() || it.1.track));
         let each: Vec<_> = match (command, &reply, &action, Outcome::of(&reply)) {
             (Request::Command(Command::Send { messages }), Reply::SentOne(sent), ..) => {
@@ -207,6 +211,8 @@ enum Step {
     UseTopics(u64),
     /// Likewise a request that makes, completes or cancels jobs.
     UseJobs(u64),
+    /// Likewise a request with tenants, limits or a snooze.
+    UseTenants(u64),
     /// Relocates these messages' bodies to a new entry. If the flag is set, the source is the original position, so a
     /// body that has already moved stays where it is.
     Relocate(Vec<(u8, bool)>),
@@ -361,6 +367,7 @@ impl Run {
             Step::Operate(seed) => return Some(operations::draw(self, *seed)),
             Step::UseTopics(seed) => return Some(topics::draw(self, *seed)),
             Step::UseJobs(seed) => return Some(jobs::draw(self, *seed)),
+            Step::UseTenants(seed) => return Some(tenants::draw(self, *seed)),
             Step::Wait { .. } | Step::Restore | Step::Agree { .. } | Step::Relocate(_) => {
                 return None;
             }

@@ -25,7 +25,7 @@ const PATTERNS: [&str; 9] =
     ["", "x", "x.y", "x.*", "x.#", "#", "#.y", "#.y.#", "#.a word that fills thirty-two bytes.#"];
 
 /// The bounds that a history may lower, each with the range of its values.
-const BOUNDS: [(&str, u64, u64); 13] = [
+const BOUNDS: [(&str, u64, u64); 15] = [
     ("COMMAND_WORK_MAX", 4, 20),
     ("ENTRY_WORK_MAX", 8, 20),
     ("SUBSCRIPTIONS_PER_TOPIC_MAX", 2, 4),
@@ -35,6 +35,8 @@ const BOUNDS: [(&str, u64, u64); 13] = [
     ("REPLAYED_PER_ENTRY_MAX", 1, 3),
     ("REPLAY_BACKLOG_TARGET", 1, 6),
     ("LISTED_PER_PAGE_MAX", 1, 3),
+    ("HOLDS_ENDED_PER_ENTRY_MAX", 1, 2),
+    ("OVERRIDES_PER_QUEUE_MAX", 1, 2),
     ("PAGE_BYTES_TARGET", 1, 1_200),
     ("DROPS_PER_ENTRY_MAX", 1, 3),
     ("ENDINGS_PER_ENTRY_MAX", 1, 2),

@@ -20,6 +20,7 @@ impl Queues {
     pub(super) fn answer_inquiry(&self, inquiry: &Inquiry) -> Result<Reply, Refusal> {
         let (state, mut details) = (&self.state, Vec::new());
         let describe = |queue| state.describe(queue).ok_or(Refusal::NoQueue);
+        let existing = |queue| state.queues.find(queue).ok_or(Refusal::NoQueue);
         // The arms are in the order of the levels that added them.
         let outcome = match inquiry {
             Inquiry::Leases { queue, positions } => {
@@ -61,7 +62,7 @@ impl Queues {
                 Outcome::Schedules(state.describe_schedules(found, self.time_zones))
             }
             Inquiry::Order { queue } => {
-                let buffer = state.queues[state.queues.find(queue).ok_or(Refusal::NoQueue)?].buffer;
+                let buffer = state.queues[existing(queue)?].buffer;
                 Outcome::OrderWindow(
                     buffer.and_then(|it| window_millis(state.queues[it].retention())),
                 )
@@ -95,6 +96,12 @@ impl Queues {
                 Outcome::Cancellations(state.cancellations(queue, *after).collect())
             }
             Inquiry::CompletedJobs { queue } => Outcome::CompletedJobs(state.completed_jobs(queue)),
+            Inquiry::Tenants { queue, from, max } => {
+                Outcome::Tenants(state.list_tenants(existing(queue)?, from, *max))
+            }
+            Inquiry::HeldBack { queue } => {
+                Outcome::HeldBack(state.first_held_back(existing(queue)?))
+            }
             Inquiry::EvictedJobs => {
                 Outcome::EvictedJobs(state.dropped.evicted_jobs, state.evicted_jobs())
             }

@@ -1,6 +1,7 @@
 //! Why a message became a dead letter, and how long a failed message waits for its next delivery.
 
 use super::invalid::{Invalid, check_millis};
+use super::tenant::HeldBy;
 use alloc::string::String;
 use alloc::sync::Arc;
 use bincode::{Decode, Encode};
@@ -51,6 +52,8 @@ pub enum FailureCause {
         /// What that receiver said, if anything: 1 to 512 bytes.
         reason: Option<Arc<str>>,
     },
+    /// Like `Expired`, while a limit or a snooze held it back. Since level 11.
+    HeldBack(HeldBy),
 }
 
 impl FailureCause {
@@ -61,18 +64,23 @@ impl FailureCause {
             Self::Nacked { .. } => "nacked",
             Self::Rejected { .. } => "rejected",
             Self::LeaseExpired => "lease_expired",
-            Self::Expired => "expired",
+            Self::Expired | Self::HeldBack(_) => "expired",
             Self::LimitLowered => "limit_lowered",
         }
     }
 
-    /// The reason that a receiver gave with its nack or rejection.
+    /// The reason that a receiver gave with its nack or rejection, or a text that names what held it back.
     #[must_use]
     pub fn reason(&self) -> Option<&str> {
         match self {
             Self::Nacked { reason } | Self::Rejected { reason } => reason.as_deref(),
+            Self::HeldBack(by) => Some(by.name_and_reason().1),
             Self::LeaseExpired | Self::Expired | Self::LimitLowered => None,
         }
+    }
+
+    pub(crate) fn is_expiry(&self) -> bool {
+        matches!(self, Self::Expired | Self::HeldBack(_))
     }
 }
 
@@ -86,6 +94,7 @@ impl fmt::Display for FailureCause {
             Self::Nacked { reason: None } => "it was nacked without a reason",
             Self::LeaseExpired => "its lease expired",
             Self::Expired => "its time to live or its queue's maximum age ended",
+            Self::HeldBack(by) => by.name_and_reason().1,
             Self::LimitLowered => "the limit of deliveries was lowered while it was delayed",
         })
     }

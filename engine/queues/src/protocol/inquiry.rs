@@ -118,4 +118,18 @@ pub enum Inquiry {
     },
     /// Gives [`Outcome::EvictedJobs`](crate::Outcome::EvictedJobs). Allowed for observers.
     EvictedJobs,
+    /// Gives [`Outcome::Tenants`](crate::Outcome::Tenants). Allowed for users who may browse or manage the queue.
+    Tenants {
+        /// The queue's name.
+        queue: String,
+        /// Only tenants with this name or a greater one.
+        from: String,
+        /// At most this many, and at least 1.
+        max: u32,
+    },
+    /// Gives [`Outcome::HeldBack`](crate::Outcome::HeldBack). Allowed for users who may describe the queue.
+    HeldBack {
+        /// The queue's name.
+        queue: String,
+    },
 }

@@ -9,6 +9,7 @@ use super::job::{JobNote, JobRef};
 use super::message::{LeaseRef, Message, ReceiveMode};
 use super::schedule::ScheduleAction;
 use super::settings::QueueSettings;
+use super::tenant::TenantLimits;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -207,6 +208,12 @@ pub enum Action {
     /// Drops a waiting or delayed job, or marks a running one: it is not delivered again, its lease cannot be extended,
     /// and any end but an acknowledgement drops it. Gives [`Outcome::Cancelled`](crate::Outcome::Cancelled).
     Cancel(JobRef),
+    /// Replaces the own limits of a tenant of an existing queue; the default removes them. Gives
+    /// [`Outcome::Done`](crate::Outcome::Done).
+    LimitTenant(String, TenantLimits),
+    /// Ends the snooze of a tenant of an existing queue, or with `None` that of the whole queue. Snoozed messages stay
+    /// delayed. Gives [`Outcome::Done`](crate::Outcome::Done).
+    EndSnooze(Option<String>),
 }
 
 impl Action {
@@ -339,12 +346,23 @@ pub enum Settlement {
         /// The delay, 1 ms to 12 h.
         delay_millis: u64,
     },
+    /// Delays the message, and does not count the delivery: the next one has the same attempt. The message keeps its age.
+    Snooze {
+        /// The delay, 1 ms to 12 h.
+        delay_millis: u64,
+        /// Whether all messages of its tenant are held back as long. Without a tenant, those of its queue are.
+        holds_tenant: bool,
+    },
 }
 
 impl Settlement {
     #[inline]
     pub(crate) fn is_extension(self) -> bool {
         matches!(self, Self::Extend { .. } | Self::Hide { millis: 1.. })
+    }
+
+    pub(crate) fn needs_level_11(self) -> bool {
+        matches!(self, Self::Defer { .. } | Self::Snooze { .. })
     }
 
     pub(crate) fn is_acknowledgement(self) -> bool {

@@ -377,6 +377,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
         Action::ReceiveAs { max, mode, worker } => RequestKind::ReceiveAs { max, mode, worker },
         Action::Note(lease, note) => RequestKind::Note(lease, note.into()),
         Action::Cancel(job) => RequestKind::Cancel(job.into()),
+        Action::LimitTenant(name, limits) => RequestKind::LimitTenant(name.into(), limits.into()),
+        Action::EndSnooze(tenant) => RequestKind::EndSnooze(tenant.map(Into::into)),
     };
     Some(Request { level, queue, terms: Some(CallParameters { precondition, options }), verb })
 }
@@ -408,15 +410,15 @@ fn required_cluster_level(action: &Action) -> u16 {
         matches!(it, Settlement::Return | Settlement::Remove | Settlement::Hide { .. })
     };
     match action {
-        Action::Schedule { action, .. } if action.settings().is_some_and(|it| it.track) => {
+        Action::Schedule { action, .. }
+            if action.settings().is_some_and(|it| it.needs_level_11()) =>
+        {
             LEVEL_SAFE_DEFAULTS
         }
         Action::Touch | Action::Nack { .. } | Action::RedriveMessage { .. } => {
             LEVEL_IDEMPOTENT_CALLS
         }
-        Action::Settle(all) if all.iter().any(|it| matches!(it.1, Settlement::Defer { .. })) => {
-            LEVEL_SAFE_DEFAULTS
-        }
+        Action::Settle(all) if all.iter().any(|it| it.1.needs_level_11()) => LEVEL_SAFE_DEFAULTS,
         Action::Settle(all) if all.iter().any(|it| it.1 == Settlement::Reject) => {
             LEVEL_DELIVERY_CONTRACT
         }
@@ -427,7 +429,11 @@ fn required_cluster_level(action: &Action) -> u16 {
         | Action::RemoveAt { .. }
         | Action::Reject { .. }
         | Action::Schedule { .. } => LEVEL_DELIVERY_CONTRACT,
-        Action::ReceiveAs { .. } | Action::Note(..) | Action::Cancel(_) => LEVEL_SAFE_DEFAULTS,
+        Action::ReceiveAs { .. }
+        | Action::Note(..)
+        | Action::Cancel(_)
+        | Action::LimitTenant(..)
+        | Action::EndSnooze(_) => LEVEL_SAFE_DEFAULTS,
         Action::RestoreDropped { filter, .. } | Action::DiscardDropped(filter) => {
             if filter.needs_level_11() { LEVEL_SAFE_DEFAULTS } else { LEVEL_DROPPED_MESSAGES }
         }

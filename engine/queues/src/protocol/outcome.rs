@@ -7,6 +7,7 @@ use super::job::{Cancellation, CompletedJobs, JobPage, JobState};
 use super::message::{Delivered, Sent};
 use super::schedule::ScheduleInfo;
 use super::settings::{QueueSettings, Retention, Setting};
+use super::tenant::{HeldBack, TenantPage};
 use super::topic::{Filter, Origin, Subscription, TopicDescription, TopicInfo};
 use crate::protocol::accounting::{Loss, MessageDetails, QueueFlow, TopicRouting};
 use crate::protocol::definitions::{AppliedDefinitions, PartHistory};
@@ -121,6 +122,10 @@ pub enum Outcome {
     CompletedJobs(CompletedJobs),
     /// How many completed jobs were discarded early, and up to 16 of their queues.
     EvictedJobs(u64, Vec<(String, CompletedJobs)>),
+    /// Some of a queue's tenants.
+    Tenants(TenantPage),
+    /// What holds back a queue's first available message, or the whole queue.
+    HeldBack(Option<HeldBack>),
 }
 
 /// Extra information that follows an [`Outcome`] if the client has asked for it.
@@ -373,6 +378,24 @@ pub enum Refusal {
     /// The queue has no job with this id or key.
     #[error("no such job; it was never sent or not tracked, or its record has ended")]
     NoJob,
+    /// A message's tenant is empty or too long.
+    #[error("invalid tenant; it must have 1 to 128 bytes")]
+    InvalidTenant,
+    /// A grouped queue would get a message with a tenant, or limits for tenants.
+    #[error(
+        "a grouped queue does not support tenants; use a queue without groups, or limit the whole queue with \
+         concurrency and rate"
+    )]
+    TenantInGroups,
+    /// The queue has its maximum of tenants with limits of their own.
+    #[error(
+        "the queue has reached its limit of {max} tenants with limits of their own; remove some with `posthaste \
+         tenant reset`"
+    )]
+    TooManyOverrides {
+        /// The maximum.
+        max: u64,
+    },
 }
 
 /// The outcome for one message of a send.

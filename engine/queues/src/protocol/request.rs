@@ -16,9 +16,11 @@ use super::outcome::Refusal;
 use super::schedule::ScheduleAction;
 use super::send_key::{SendKey, task_of_key};
 use super::settings::{QueueSettings, Retention, check_retention};
+use super::tenant::{TenantLimits, check_tenant};
 use super::views::{EncodedList, MessageView, PackedMessages, SentMessageView};
 use alloc::boxed::Box;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use engine::encoding::reader::Reader;
 use engine::hlc::Hlc;
@@ -109,6 +111,8 @@ pub(crate) enum RequestKind<'a> {
     },
     Note(LeaseRef, Box<JobNote>),
     Cancel(Box<JobRef>),
+    LimitTenant(Arc<str>, Box<TenantLimits>),
+    EndSnooze(Option<Arc<str>>),
 }
 
 /// The messages of a send.
@@ -147,6 +151,12 @@ impl<'a> SendMessages<'a> {
         };
         let plain = plain.into_iter().flatten().map(|sent| (sent, None));
         plain.chain(with_options.iter().map(|it| (it.sent, Some(it))))
+    }
+
+    /// False if no message has a header.
+    #[inline]
+    pub(crate) fn may_have_headers(&self) -> bool {
+        !matches!(self, Self::Plain(all) if !all.has_headers)
     }
 
     #[inline]
@@ -211,6 +221,8 @@ impl RequestKind<'_> {
             }
             Self::Note(_, note) => note.check(),
             Self::Cancel(job) => job.check(),
+            Self::LimitTenant(name, limits) => check_tenant(name).and(limits.check()),
+            Self::EndSnooze(tenant) => tenant.as_deref().map_or(Ok(()), check_tenant),
             Self::RestoreDropped { max, .. } => check_messages(*max),
             Self::Remove(ids) => check_messages(ids.count),
             Self::Configure(retention) => check_retention(queue, retention),
@@ -242,7 +254,8 @@ pub(super) fn check_settlement(settlement: Settlement) -> Result<(), Invalid> {
             check_duration(millis)
         }
         Settlement::Extend { lease_millis: millis }
-        | Settlement::Defer { delay_millis: millis } => check_lease(millis),
+        | Settlement::Defer { delay_millis: millis }
+        | Settlement::Snooze { delay_millis: millis, .. } => check_lease(millis),
     }
 }
 

@@ -3,6 +3,7 @@
 
 use super::calendar::{Calendar, Calendars, bundled_time_zone};
 use super::invalid::{BadValue, check_at_most, check_millis};
+use super::tenant::TENANT_HEADER;
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
@@ -46,12 +47,15 @@ pub struct ScheduleSettings {
     pub ttl_millis: Option<u64>,
     /// Whether each message is a job, with a record. Since level 11.
     pub track: bool,
+    /// The tenant of each message, for an ungrouped queue. It is encoded as a header. Since level 11.
+    pub tenant: Option<String>,
 }
 
 impl Encode for ScheduleSettings {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         let Self { cron, time_zone, catch_up_millis, body, group, priority, ttl_millis, .. } = self;
         let headers = self.headers.iter().map(|(name, value)| (&**name, &**value));
+        let headers = headers.chain(self.tenant.as_deref().map(|it| (TENANT_HEADER, it)));
         let headers = Vec::from_iter(headers.chain(self.track.then_some((TRACK_HEADER, ""))));
         (cron, time_zone, catch_up_millis, body, headers, group, priority, ttl_millis)
             .encode(encoder)
@@ -64,6 +68,7 @@ impl<C> Decode<C> for ScheduleSettings {
         let mut headers = Vec::<(String, String)>::decode(decoder)?;
         let (group, priority, ttl_millis) = Decode::decode(decoder)?;
         let track = headers.pop_if(|it| it.0 == TRACK_HEADER && it.1.is_empty()).is_some();
+        let tenant = headers.pop_if(|it| it.0 == TENANT_HEADER).map(|it| it.1);
         Ok(Self {
             cron,
             time_zone,
@@ -74,6 +79,7 @@ impl<C> Decode<C> for ScheduleSettings {
             priority,
             ttl_millis,
             track,
+            tenant,
         })
     }
 }
@@ -129,7 +135,7 @@ pub enum TickError {
     Full(Box<LimitReached>),
     /// The queue's `grouped` setting has changed.
     #[error(
-        "a group needs a grouped queue, and a priority needs an ungrouped one; change the schedule or the queue"
+        "a group needs a grouped queue, and a priority or tenant needs an ungrouped one; change the schedule or the queue"
     )]
     Grouping,
     /// The leader does not know the time zone, or finds no further tick.
@@ -153,6 +159,7 @@ impl ScheduleSettings {
             priority: 0,
             ttl_millis: None,
             track: false,
+            tenant: None,
         }
     }
 
@@ -185,8 +192,16 @@ impl ScheduleSettings {
         action.check(name).and_then(|()| action.check_calendar(&Calendars::new(bundled_time_zone)))
     }
 
+    /// Whether a cluster below feature level 11 would refuse it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn needs_level_11(&self) -> bool {
+        self.track || self.tenant.is_some()
+    }
+
     pub(crate) fn message_bytes(&self) -> usize {
         self.body.len()
+            + self.tenant.as_ref().map_or(0, String::len)
             + self.headers.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
     }
 
@@ -206,7 +221,12 @@ impl ScheduleSettings {
             self.group.as_ref().map_or(1, String::len),
             1..=limits::KEY_BYTES_MAX,
         )?;
-        // Leaves room for the schedule's name, the tick and the group.
+        let tenant_bytes = self.tenant.as_ref().map_or(1, String::len);
+        BadValue::check_bytes("the tenant", tenant_bytes, 1..=limits::TENANT_BYTES_MAX)?;
+        if self.tenant.is_some() && self.group.is_some() {
+            return Err(BadValue::new("the tenant", "a message with a group cannot have one"));
+        }
+        // Leaves room for the schedule's name, the tick, and the group or tenant.
         check_at_most(self.headers.len(), limits::HEADERS_MAX - 3)
             .map_err(within("the headers"))?;
         for (name, value) in &self.headers {

@@ -5,7 +5,8 @@
 //! older client cannot erase a setting that it does not know.
 
 use super::failure::Backoff;
-use super::invalid::{Invalid, check_at_most, check_millis, check_queue_name};
+use super::invalid::{Invalid, check_at_most, check_count, check_millis, check_queue_name};
+use super::rate::Rate;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -113,6 +114,15 @@ pub struct QueueSettings {
     /// How long the records of completed jobs are kept, up to 100 years. Above 0, every new message is a job. `None` is
     /// 24 hours, or the retention of dropped messages if that is shorter. Since level 11.
     pub keep_finished_millis: Option<u64>,
+    /// The most leases at once, at least 1. Like the other limits on deliveries, it only delays messages. Since level
+    /// 11, like all below.
+    pub concurrency: Option<u32>,
+    /// The most deliveries in a time, repeated ones too.
+    pub rate: Option<Rate>,
+    /// Like [`concurrency`](Self::concurrency), for each tenant without a limit of its own. Not for a grouped queue.
+    pub tenant_concurrency: Option<u32>,
+    /// Like [`rate`](Self::rate), for each tenant without a rate of its own. Not for a grouped queue.
+    pub tenant_rate: Option<Rate>,
 }
 
 /// What happens when a message is sent to a queue that is at its size limit.
@@ -189,6 +199,10 @@ tagged_settings! {
     5: KeepDropped(keep_dropped_millis: Option<u64>),
     6: Overflow(overflow: Overflow),
     7: KeepFinished(keep_finished_millis: Option<u64>),
+    8: Concurrency(concurrency: Option<u32>),
+    9: Rate(rate: Option<Rate>),
+    10: TenantConcurrency(tenant_concurrency: Option<u32>),
+    11: TenantRate(tenant_rate: Option<Rate>),
 }
 
 impl Setting {
@@ -225,6 +239,10 @@ impl QueueSettings {
             .map(|it| it.unwrap_or(u64::MAX))
     }
 
+    pub(crate) fn limits_tenants_of_groups(&self) -> bool {
+        self.grouped && (self.tenant_concurrency.is_some() || self.tenant_rate.is_some())
+    }
+
     pub(crate) fn check(&self, queue: &str) -> Result<(), Invalid> {
         check_retention(queue, &self.retention)?;
         if self.share_bytes == Some(0) {
@@ -238,6 +256,10 @@ impl QueueSettings {
         for millis in [self.keep_dropped_millis, self.keep_finished_millis] {
             check_millis(millis.unwrap_or(0), 0, limits::RETENTION_MILLIS_MAX)?;
         }
+        for leases in [self.concurrency, self.tenant_concurrency].into_iter().flatten() {
+            check_count(leases.into(), u32::MAX as usize)?;
+        }
+        [self.rate, self.tenant_rate].into_iter().flatten().try_for_each(Rate::check)?;
         self.expired_to.iter().try_for_each(|name| check_queue_name(name.as_bytes()))?;
         if self.expired_to.as_deref() == Some(queue) {
             return Err(Invalid::OwnDeadLetters);

@@ -257,7 +257,7 @@ impl<'a> TransactionView<'a> {
     }
 
     pub(crate) fn needs_level_11(&self) -> bool {
-        self.settle.iter().any(|it| matches!(it.2, Settlement::Defer { .. }))
+        self.settle.iter().any(|it| it.2.needs_level_11())
             || !self.results.is_empty()
             || self.put.iter().any(|it| it.sending.options.track)
     }

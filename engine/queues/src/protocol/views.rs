@@ -2,6 +2,7 @@
 
 use super::invalid::{Invalid, check_queue_name};
 use super::message::LeaseRef;
+use super::tenant::TENANT_HEADER;
 use core::marker::PhantomData;
 use core::ops::Range;
 use engine::encoding::reader::Reader;
@@ -95,6 +96,12 @@ pub(crate) fn headers_of(encoded: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])>
     (0..skip_to_headers().unwrap_or(0)).map_while(move |_| Some((reader.bytes()?, reader.bytes()?)))
 }
 
+#[inline(never)]
+fn tenant_of(encoded: &[u8]) -> Option<&str> {
+    let (_, value) = headers_of(encoded).find(|(name, _)| *name == TENANT_HEADER.as_bytes())?;
+    str::from_utf8(value).ok()
+}
+
 /// A summary of a message's headers, enough to check their limits without allocating.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct HeadersView {
@@ -121,9 +128,10 @@ impl HeadersView {
 /// The fields of a sent message that the machine needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SentMessageView<'a> {
-    /// The message id. It is borrowed because a byte array would be copied piecewise at every move, which costs more
-    /// than parsing the rest of the message.
-    id: &'a [u8; 16],
+    /// The encoded message, which begins with its id. That is borrowed because a byte array would be copied piecewise at
+    /// every move, which costs more than parsing the rest of the message.
+    encoded: &'a [u8],
+    has_headers: bool,
     /// The queue's name; UTF-8.
     pub(crate) to: &'a [u8],
     pub(crate) sent_at: Hlc,
@@ -141,13 +149,19 @@ impl<'a> SentMessageView<'a> {
         message: &MessageView<'a>,
     ) -> Option<Self> {
         let (offset, len) = (span.start.try_into().ok()?, span.len().try_into().ok()?);
-        let id = command[span].first_chunk()?;
-        Some(Self { id, to: message.to, sent_at: message.sent_at, offset, len })
+        let (encoded, has_headers) = (&command[span], message.headers.count > 0);
+        Some(Self { encoded, has_headers, to: message.to, sent_at: message.sent_at, offset, len })
     }
 
     #[inline]
     pub(crate) fn id(&self) -> MessageId {
-        MessageId(*self.id)
+        MessageId(*self.encoded.first_chunk().expect("parsing has found an id"))
+    }
+
+    /// The value of the first tenant header, of any length.
+    #[inline]
+    pub(crate) fn tenant(&self) -> Option<&'a str> {
+        self.has_headers.then(|| tenant_of(self.encoded))?
     }
 
     /// The byte range of the encoded message within its command.
@@ -164,10 +178,10 @@ impl<'a> SentMessageView<'a> {
     fn read_prevalidated(command_len: usize, reader: &mut Reader<'a>) -> Option<Self> {
         let len = u32::from_le_bytes(reader.array()?);
         let offset = (command_len - reader.0.len()) as u32;
-        let (id, rest) = reader.slice(u64::from(len))?.split_first_chunk()?;
-        let mut fields = Reader(rest);
-        let (_from, to) = (fields.bytes()?, fields.bytes()?);
-        Some(Self { id, to, sent_at: fields.timestamp()?, offset, len })
+        let encoded = reader.slice(u64::from(len))?;
+        let mut fields = Reader(encoded.get(size_of::<MessageId>()..)?);
+        let (_from, to, sent_at) = (fields.bytes()?, fields.bytes()?, fields.timestamp()?);
+        Some(Self { encoded, has_headers: fields.0.first() != Some(&0), to, sent_at, offset, len })
     }
 
     /// Reads the next message. Records a violated bound in `fault`, unless `fault` is already set.
@@ -181,13 +195,13 @@ impl<'a> SentMessageView<'a> {
         let len = u32::from_le_bytes(reader.array()?);
         let offset = u32::try_from(command_len - reader.0.len()).ok()?;
         let encoded = reader.slice(u64::from(len))?;
-        let id = encoded.first_chunk()?;
-        let mut encoded = Reader(encoded);
-        let message = MessageView::read(&mut encoded).filter(|_| encoded.is_empty())?;
+        let mut fields = Reader(encoded);
+        let message = MessageView::read(&mut fields).filter(|_| fields.is_empty())?;
         if fault.is_none() {
             *fault = message.check(body_bytes_max).err();
         }
-        Some(Self { id, to: message.to, sent_at: message.sent_at, offset, len })
+        let has_headers = message.headers.count > 0;
+        Some(Self { encoded, has_headers, to: message.to, sent_at: message.sent_at, offset, len })
     }
 }
 
@@ -196,6 +210,7 @@ impl<'a> SentMessageView<'a> {
 pub(crate) struct PackedMessages<'a> {
     pub(crate) count: usize,
     command: &'a [u8],
+    pub(crate) has_headers: bool,
     /// The error for the first message that exceeds a bound.
     pub(crate) fault: Option<Invalid>,
     /// The first message, cached so that a send of one message is parsed only once.
@@ -209,12 +224,13 @@ impl<'a> PackedMessages<'a> {
         body_bytes_max: u32,
         reader: &mut Reader<'a>,
     ) -> Option<Self> {
-        let mut messages = Self { count: 0, command, fault: None, first: None };
+        let mut messages = Self { count: 0, command, has_headers: false, fault: None, first: None };
         while !reader.is_empty() {
             let fault = &mut messages.fault;
             let sent = SentMessageView::read(command.len(), body_bytes_max, reader, fault)?;
             messages.first.get_or_insert(sent);
             messages.count += 1;
+            messages.has_headers |= sent.has_headers;
         }
         Some(messages)
     }

@@ -60,6 +60,7 @@ impl State {
                 self.dropped.keep_set_in,
                 self.dropped.evicted_jobs,
             ));
+            self.pacing.debts.records().for_each(|debt| hashed.update_encoded(debt));
         }
         for range in self.id_ranges.iter() {
             hashed.update_u64s([]);
@@ -88,6 +89,9 @@ impl State {
             }
             if self.legacy.has_level(LEVEL_DROPPED_MESSAGES) {
                 hashed.update_encoded(&(queue.namespace() as u8, queue.tolerated, queue.scheduled));
+            }
+            if self.legacy.has_level(LEVEL_SAFE_DEFAULTS) {
+                hashed.update_encoded(&(queue.pace, queue.overrides.all()));
             }
             if let Some(topic) = &queue.topic {
                 hashed.update_encoded(&(topic.counters, topic.subscribers.len()));

@@ -65,7 +65,8 @@
 //! Version 10 is written from level 11 on. After the number of `IdRange`s it has the tally of evictions, the entry
 //! that last set the retention of dropped messages, and the number of evicted jobs. Each subscription and schedule ends with its creator. A delay may
 //! end at a date, or when expiry resumes; see `store::holds`. Finished queues follow the dropped queues, and the `Extension`
-//! of a job begins with a tag and its `Job`.
+//! of a job begins with a tag and its `Job`; a tag and a `Tenancy` may follow. The header ends with the numbers of `Debt`s and
+//! of `Override`s, which come last, each override behind the number of its queue and its tenant. Each queue ends with its `Pace`.
 //!
 //! Numbers without a size are bincode's varints. A queue has the count of messages that have left it, how many of those
 //! were dropped and dead-lettered, and its limits (0 or an empty name for none). Queues are ordered and numbered by

@@ -23,6 +23,7 @@ impl State {
             self.check_lease_records(queue);
             queue.check_age_index(&self.messages);
             queue.check_urgency_index(&self.messages);
+            queue.check_tenants(&self.messages);
             let is_placed = self.legacy.has_level(LEVEL_OPERATIONS)
                 || queue.ends_with_undelivered(&self.messages);
             assert!(is_placed, "fresh_messages_are_the_end");
@@ -39,6 +40,7 @@ impl State {
         self.subscriptions.check_invariants(&self.queues);
         self.schedules.check_invariants();
         self.check_drop_schedule();
+        self.check_holds();
         self.accounts.check_invariants(&self.queues, &self.send_keys);
         self.queues.check_invariants(self.check_keys());
         self.messages.check_lapsed_leases();

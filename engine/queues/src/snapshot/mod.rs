@@ -6,6 +6,7 @@ mod invariants;
 mod previous_message;
 mod read;
 mod read_dropped;
+mod read_tenants;
 mod read_topics;
 mod restore;
 mod runs;
@@ -50,6 +51,7 @@ impl Snapshots {
         state.send_keys.records.freeze();
         state.calls.done.freeze();
         state.calls.receives.freeze();
+        state.pacing.debts.freeze();
         state.dedup.remembered.freeze();
         state.id_ranges.freeze();
         state.leases.freeze(state.token_last);
@@ -122,5 +124,6 @@ fn free_snapshot_copies(state: &mut State, mut chunks_max: usize) -> bool {
     state.send_keys.records.thaw(&mut state.garbage);
     state.calls.done.thaw(&mut state.garbage);
     state.calls.receives.thaw(&mut state.garbage);
+    state.pacing.debts.thaw(&mut state.garbage);
     state.messages.thaw(&mut chunks_max)
 }

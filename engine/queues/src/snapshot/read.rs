@@ -10,6 +10,7 @@ use super::format::{
 };
 use super::previous_message::PreviousMessage;
 use super::read_dropped::read_ledger;
+use super::read_tenants::MISPLACED_TURN_ERROR;
 use super::read_topics;
 use crate::protocol::accounting::TopicRouting;
 use crate::protocol::message::Receipt;
@@ -20,6 +21,7 @@ use crate::snapshot::format::{
 };
 use crate::state::State;
 use crate::state::meta::{Class, Namespace, QueueHistory, QueueMeta};
+use crate::state::pacing::Pace;
 use crate::state::queue::Volume;
 use crate::state::removals::Removals;
 use crate::state::schedules::Schedule;
@@ -61,6 +63,8 @@ pub(super) struct HeaderCounts {
     pub(super) subscriptions: u64,
     pub(super) schedules: u64,
     pub(super) id_ranges: u64,
+    pub(super) debts: u64,
+    pub(super) overrides: u64,
     pub(super) sends_since_forgetting: u64,
 }
 
@@ -69,6 +73,7 @@ pub(super) struct RestoredQueue<'a> {
     name: &'a str,
     namespace: Namespace,
     tolerated: Volume,
+    pace: Pace,
     counters: Option<TopicCounters>,
     /// The number of messages that have left the queue.
     gone: u64,
@@ -136,6 +141,8 @@ impl State {
             self.legacy.level = LEVEL_SAFE_DEFAULTS;
             (self.losses.evicted, self.dropped.keep_set_in, self.dropped.evicted_jobs) =
                 reader.value("the evictions")?;
+            [counts.debts, counts.overrides] =
+                reader.value("the numbers of debts and overrides")?;
         }
         self.token_last = LeaseToken(reader.number(COUNTER_MAX, "the last token")?);
         counts.sends_since_forgetting = reader.number(COUNTER_MAX, "the latest sends")?;
@@ -251,7 +258,13 @@ impl State {
         } else {
             Volume::default()
         };
+        let may_deliver = namespace == Namespace::Queues && meta.iter().all(|it| !it.is_deleted);
+        let pace = match self.legacy.has_level(LEVEL_SAFE_DEFAULTS) {
+            true => self.read_pace(reader, may_deliver)?,
+            false => Pace::default(),
+        };
         Ok(RestoredQueue {
+            pace,
             name,
             namespace,
             tolerated,
@@ -289,7 +302,7 @@ impl State {
         (queue.dropped_total, queue.dead_lettered_total) = (head.dropped, head.dead_lettered);
         queue.history = head.history.unwrap_or_default();
         (queue.removals, queue.routing) = (head.removals, head.routing);
-        queue.tolerated = head.tolerated;
+        (queue.tolerated, queue.pace) = (head.tolerated, head.pace);
         head.counters.into_iter().for_each(|counters| queue.topic_mut().counters = counters);
         let abandoned_at = queue.history.abandoned_at;
         self.queues.set_abandon_timer(id, abandoned_at);
@@ -320,6 +333,9 @@ impl State {
             self.finish_dropped_queue(reader, queue)?;
         }
         self.schedule_drop(queue);
+        let has_turns = self.queues[queue].tenants.iter().all(|it| it.is_restored());
+        reader.check(has_turns, MISPLACED_TURN_ERROR)?;
+        self.schedule_hold(queue);
         let is_own = self.send_keys.restore_scope(self.queues[queue].meta.key_scope, queue);
         reader.check(is_own, "two queues share a deduplication scope")?;
         let is_counted = self.queues[queue].history.returned <= self.queues[queue].available;
@@ -434,7 +450,7 @@ impl State {
         self.messages.set_failure_cause(slot, extension.cause);
         let fits = match extension.pending.as_deref() {
             Some(Pending::Copies { .. }) => self.queues[last.queue].is_topic(),
-            Some(Pending::DeadLetter(..)) => state == MessageState::Delayed,
+            Some(Pending::DeadLetter(..) | Pending::Snooze) => state == MessageState::Delayed,
             Some(Pending::Delay(_)) => self.queues[last.queue].is_dropped_queue(),
             None => true,
         };
@@ -442,6 +458,9 @@ impl State {
         self.messages.set_pending(slot, extension.pending);
         if let Some(job) = extension.job {
             self.restore_job(reader, slot, job, state)?;
+        }
+        if let Some(tenancy) = extension.tenancy {
+            self.restore_tenancy(reader, slot, tenancy)?;
         }
         if let Some(letter) = letter {
             self.messages.become_dead_letter(slot, last.queue, letter);
@@ -486,6 +505,11 @@ impl State {
         reader.check(
             read.lapsed <= token_max,
             "a message refers to a lease that was never granted",
+        )?;
+        let is_snoozed = self.messages.pending(slot) == Some(&Pending::Snooze);
+        reader.check(
+            !is_snoozed || read.lapsed == LeaseToken::ZERO,
+            "a snoozed message has a lease",
         )?;
         let token_max = if message.attempts() > 1 { self.token_last } else { LeaseToken::ZERO };
         reader.check(read.previous <= token_max, "a message has more leases than deliveries")?;

@@ -53,7 +53,7 @@ pub(super) fn read_extension(
     reader: &mut SnapshotReader<'_>,
 ) -> Result<Extension, RestoreError> {
     let extension = Extension::read(legacy, reader)?;
-    let Extension { role, urgency, subject, cause, pending, job } = &extension;
+    let Extension { role, urgency, subject, cause, pending, job, tenancy } = &extension;
     let is_urgency_possible = |urgency: &Urgency| match urgency.ttl_millis {
         0 => *urgency == Urgency { priority: urgency.priority, ..Urgency::default() },
         millis => {
@@ -65,14 +65,17 @@ pub(super) fn read_extension(
         (1..=limits::SUBJECT_BYTES_MAX).contains(&it.len()) && matches!(role, Role::Copy { .. })
     });
     let is_bare = !matches!(role, Role::Publication { .. })
-        || *urgency == Urgency::default() && pending.is_none() && job.is_none();
+        || *urgency == Urgency::default()
+            && pending.is_none()
+            && job.is_none()
+            && tenancy.is_none();
     let is_fit = |cause: &FailureCause| {
         cause.reason().is_none_or(|it| (1..=limits::REASON_BYTES_MAX).contains(&it.len()))
     };
     let is_pending_possible = pending.as_deref().is_none_or(|it| match it {
         Pending::Copies { owed_to, .. } => owed_to.len() <= limits::REPLAYS_MAX,
         Pending::DeadLetter(cause, urgency) => is_fit(cause) && is_urgency_possible(urgency),
-        Pending::Delay(_) => true,
+        Pending::Delay(_) | Pending::Snooze => true,
     });
     let is_possible = cause.iter().all(is_fit)
         && is_pending_possible

@@ -4,6 +4,7 @@
 
 use super::previous_message::PreviousMessage;
 use super::read::{HeaderCounts, INCONSISTENT_MESSAGE_ERROR, MESSAGE_BYTES_MAX, read_record};
+use super::read_tenants::MISPLACED_TURN_ERROR;
 use crate::protocol::settings::Retention;
 use crate::state::State;
 use crate::state::catalog::QueueList;
@@ -227,6 +228,10 @@ impl IncrementalRestore {
             (&mut counts.schedules, reader.try_read(is_end, |it| new.read_schedule(it))?)
         } else if counts.id_ranges > 0 {
             (&mut counts.id_ranges, reader.try_read(is_end, |it| new.read_id_range(it))?)
+        } else if counts.debts > 0 {
+            (&mut counts.debts, reader.try_read(is_end, |it| new.read_debt(it))?)
+        } else if counts.overrides > 0 {
+            (&mut counts.overrides, reader.try_read(is_end, |it| new.read_override(it))?)
         } else {
             return Ok(Some(Stage::Done));
         };
@@ -279,6 +284,11 @@ impl State {
         reader.check(
             in_order && is_placed && queue.push_restored(messages, slot),
             INCONSISTENT_MESSAGE_ERROR,
+        )?;
+        let tenants = queue.tenants_for(messages, slot);
+        reader.check(
+            tenants.is_none_or(|it| it.add_restored(messages, slot)),
+            MISPLACED_TURN_ERROR,
         )?;
         if let Some(groups) = &mut queue.groups {
             let is_ready = groups.add_restored_message(messages, slot);

@@ -102,6 +102,9 @@ impl QueueHeader {
         if legacy.has_level(LEVEL_DROPPED_MESSAGES) {
             encoding::encode_into(&self.tolerated, out);
         }
+        if legacy.has_level(LEVEL_SAFE_DEFAULTS) {
+            encoding::encode_into(&self.pace, out);
+        }
     }
 }
 
@@ -127,6 +130,10 @@ enum Stage {
     Subscriptions(usize, u64),
     Schedules,
     IdRanges,
+    /// The tenants' debts, continuing after this expiry.
+    Debts(Option<Expiry>),
+    /// The tenants' own limits, continuing in the queue with this index in name order after this tenant.
+    Overrides(usize, Arc<str>),
     /// Everything is written; the copy-on-write data kept for the snapshot can be freed.
     Done,
 }
@@ -146,8 +153,9 @@ pub(crate) struct SnapshotWriter {
     counters: Option<[u64; 4]>,
     /// The log indexes of recent queue deletions; `None` below cluster level 8.
     deletions: Option<QueueDeletionTable>,
-    /// The numbers of deduplication key, call and receive records that are still to be written.
-    records_left: [u64; 3],
+    /// The numbers of deduplication key, call, receive and debt records that are still to be written.
+    records_left: [u64; 4],
+    overrides_left: u64,
     replayed_last: u64,
     subscriptions: u64,
     /// The schedules that are still to be written.
@@ -223,7 +231,8 @@ impl SnapshotWriter {
                 .legacy
                 .has_level(LEVEL_IDEMPOTENT_CALLS)
                 .then(|| state.calls.deletions.clone()),
-            records_left: [keys, calls, receives],
+            records_left: [keys, calls, receives, state.pacing.debts.weight()],
+            overrides_left: state.pacing.overrides,
             replayed_last: state.subscriptions.replayed_last,
             subscriptions: state.subscriptions.topic_of.len() as u64,
             schedules: state.schedules.iter().cloned().collect(),
@@ -245,6 +254,7 @@ impl SnapshotWriter {
                         &state.losses.evicted,
                         state.dropped.keep_set_in,
                         state.dropped.evicted_jobs,
+                        state.pacing.counts(),
                     );
                     encoding::encode_into(&added, &mut fields);
                 }
@@ -325,6 +335,8 @@ impl SnapshotWriter {
                 }
                 Stage::Schedules => self.write_schedule(out),
                 Stage::IdRanges => self.write_id_range(state, out),
+                Stage::Debts(last) => self.write_debt(state, last, out),
+                Stage::Overrides(ordinal, after) => self.write_override(ordinal, &after, out),
                 Stage::Done => return true,
             };
         }
@@ -347,7 +359,7 @@ impl SnapshotWriter {
                 put_varint(since.0, out);
                 self.counters.into_iter().flatten().for_each(|counter| put_varint(counter, out));
                 if let Some(deletions) = &self.deletions {
-                    let [_, calls, receives] = self.records_left;
+                    let [_, calls, receives, _] = self.records_left;
                     encoding::encode_into(&(deletions, calls, receives), out);
                     encoding::encode_into(&(self.replayed_last, self.subscriptions), out);
                 }
@@ -412,10 +424,31 @@ impl SnapshotWriter {
     }
 
     fn write_id_range(&mut self, state: &State, out: &mut Vec<u8>) -> Stage {
-        let (number, left @ 1..) = self.id_ranges else { return Stage::Done };
+        let (number, left @ 1..) = self.id_ranges else { return self.write_debt(state, None, out) };
         state.id_ranges.get(number).write(out);
         self.id_ranges = (number.wrapping_add(1), left - 1);
         Stage::IdRanges
+    }
+
+    fn write_debt(&mut self, state: &State, last: Option<Expiry>, out: &mut Vec<u8>) -> Stage {
+        match self.write_record(3, &state.pacing.debts, last, out) {
+            Some(end) => Stage::Debts(Some(end)),
+            None => self.write_override(0, "", out),
+        }
+    }
+
+    fn write_override(&mut self, ordinal: usize, after: &str, out: &mut Vec<u8>) -> Stage {
+        if self.overrides_left == 0 {
+            return Stage::Done;
+        }
+        let all = self.headers[self.by_name[ordinal].index()].overrides.all();
+        let later = (Bound::Excluded(after), Bound::Unbounded);
+        let Some((tenant, own)) = all.range::<str, _>(later).next() else {
+            return Stage::Overrides(ordinal + 1, Arc::default());
+        };
+        encoding::encode_into(&(ordinal as u32, tenant, own), out);
+        self.overrides_left -= 1;
+        Stage::Overrides(ordinal, tenant.clone())
     }
 
     fn collect_first_message(&mut self, state: &State, queue: usize) -> Stage {

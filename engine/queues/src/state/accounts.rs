@@ -95,6 +95,8 @@ fn base_state_bytes(queue: &Queue) -> u64 {
         + queue.len() * message_bytes(queue)
         + lease_bytes(queue)
         + queue.urgency.extension_bytes
+        + queue.tenants.as_ref().map_or(0, |tenants| tenants.bytes)
+        + queue.overrides.bytes
         + queue.topic.as_ref().map_or(0, |topic| topic.bytes)
 }
 

@@ -467,6 +467,14 @@ impl Catalog {
         self[id].woken += 1;
     }
 
+    /// Like [`wake`](Self::wake), for up to `count` messages that have become eligible.
+    pub(crate) fn wake_many(&mut self, id: QueueId, count: u64) {
+        if let count @ 1.. = count.min(self[id].available) {
+            self.wake(id);
+            self[id].woken += count - 1;
+        }
+    }
+
     /// Wakes consumers that wait at a queue although it has no message, so that they learn of its new idle timeout.
     pub(crate) fn wake_for_keepalive(&mut self, id: QueueId) {
         self.rearmed.push(self[id].key);

@@ -4,6 +4,7 @@
 use crate::protocol::failure::Backoff;
 use crate::protocol::job::CompletedJobs;
 use crate::protocol::outcome::{Redrive, RedriveSkippedMessages, RedriveState};
+use crate::protocol::rate::Rate;
 use crate::protocol::settings::{Overflow, QueueSettings, Retention, Setting};
 use crate::store::message::QueueId;
 use alloc::sync::Arc;
@@ -147,6 +148,24 @@ impl QueueMeta {
     #[inline]
     pub(crate) fn tracks_all(&self) -> bool {
         self.settings.as_ref().is_some_and(|it| it.keep_finished_millis > Some(0))
+    }
+
+    #[inline]
+    pub(crate) fn concurrency(&self) -> Option<u32> {
+        self.settings.as_ref()?.concurrency
+    }
+
+    #[inline]
+    pub(crate) fn rate(&self) -> Option<Rate> {
+        self.settings.as_ref()?.rate
+    }
+
+    pub(crate) fn tenant_concurrency(&self) -> Option<u32> {
+        self.settings.as_ref()?.tenant_concurrency
+    }
+
+    pub(crate) fn tenant_rate(&self) -> Option<Rate> {
+        self.settings.as_ref()?.tenant_rate
     }
 
     pub(crate) fn rejects_overflow(&self) -> bool {

@@ -19,6 +19,7 @@ pub(crate) mod leases;
 pub(crate) mod losses;
 pub(crate) mod meta;
 pub(crate) mod outage;
+pub(crate) mod pacing;
 pub(crate) mod queue;
 pub(crate) mod quotas;
 pub(crate) mod removals;
@@ -26,7 +27,9 @@ pub(crate) mod schedules;
 pub(crate) mod send_keys;
 pub(crate) mod subscribers;
 pub(crate) mod subscriptions;
+pub(crate) mod tenants;
 mod urgency;
+mod volume;
 
 use super::legacy::Legacy;
 use super::store::extension::Sharing;
@@ -60,6 +63,7 @@ pub(crate) struct State {
     pub(crate) accounts: accounts::StateSizeAccounting,
     pub(crate) quotas: quotas::Quotas,
     pub(crate) outage: outage::Outage,
+    pub(crate) pacing: pacing::Pacing,
     pub(crate) losses: losses::Losses,
     pub(crate) definitions: DefinitionsHistory,
     pub(crate) detached: detached::DetachedMessages,
@@ -81,8 +85,7 @@ pub(crate) struct State {
     pub(crate) pausing: CommandPauseState,
     /// The number of messages that an unfinished purge has removed so far.
     pub(crate) purged_so_far: u64,
-    /// The last rank given to a message group that became ready for delivery. Groups are served in rank order; see
-    /// `groups`.
+    /// The last rank given to a message group or a tenant that became ready for delivery; see `groups` and `tenants`.
     pub(crate) turn_last: u64,
     pub(crate) token_last: LeaseToken,
     /// The messages in queues and topics, without dropped ones.
@@ -123,6 +126,7 @@ impl State {
             accounts: accounts::StateSizeAccounting::default(),
             quotas: quotas::Quotas::NONE,
             outage: outage::Outage::default(),
+            pacing: pacing::Pacing::new(),
             losses: losses::Losses::default(),
             definitions: DefinitionsHistory::default(),
             detached: detached::DetachedMessages::default(),
@@ -165,6 +169,7 @@ impl State {
         self.schedules.discard(garbage);
         self.drops.discard(garbage);
         self.dropped.discard(garbage);
+        self.pacing.discard(garbage);
         garbage.append(self.garbage);
         self.queues.discard(garbage)
     }

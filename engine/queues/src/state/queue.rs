@@ -5,16 +5,19 @@
 //! available before the cursor keeps its place, and is noted as *returned*. Does not depend on the current time.
 //! Next: `leases` for when messages return, `verbs::settle` for messages from another queue.
 
+mod eligibility;
 mod invariants;
 mod size_limit;
 
-pub(crate) use size_limit::Volume;
+pub(crate) use super::volume::Volume;
 
 use super::cursor::{Cursor, MessageFilter};
 use super::drops::DropDeadline;
-use super::groups::{GroupMemberKey, Groups};
+use super::groups::Groups;
 use super::meta::{Class, Namespace, QueueHistory, QueueMeta, SortKey, Timer};
+use super::pacing::{Overrides, Pace};
 use super::subscribers::Topic;
+use super::tenants::Tenants;
 use super::urgency::{KeptIndexes, UrgencyIndex};
 use crate::protocol::accounting::TopicRouting;
 use crate::protocol::reorder;
@@ -118,7 +121,7 @@ pub(crate) struct Queue {
     pub(crate) held_bytes: u64,
     pub(crate) leased: u64,
     pub(crate) delayed: u64,
-    /// The messages that wait for their producer's date or delay. No consumer can free their room.
+    /// The delayed messages without a delivery that counts; see [`awaiting_dates`](Self::awaiting_dates).
     pub(crate) scheduled: Volume,
     /// By how much stored messages have taken the queue beyond its size limits; see `size_limit`.
     pub(crate) tolerated: Volume,
@@ -146,6 +149,12 @@ pub(crate) struct Queue {
     pub(crate) woken: u64,
     /// The queue's message groups, if it delivers by group.
     pub(crate) groups: Option<Box<Groups>>,
+    /// The index of tenants, while the queue serves any.
+    pub(crate) tenants: Option<Box<Tenants>>,
+    pub(crate) overrides: Overrides,
+    pub(crate) pace: Pace,
+    /// Its entry among the timers of `pacing`.
+    pub(crate) hold_timer: Option<Hlc>,
     /// The number of other queues and dead letters that refer to this queue's id; see `catalog`.
     pub(crate) references: u64,
     /// Those from its own messages and from dropped ones, which do not put it in use.
@@ -235,13 +244,6 @@ impl Queue {
         self.references > 0 || self.purged.count > 0
     }
 
-    /// How many single-message receives would succeed now.
-    #[inline]
-    pub(crate) fn ready_count(&self) -> u64 {
-        let count = self.groups.as_ref().map_or(self.available, |groups| groups.ready_count());
-        if self.meta.is_paused() { 0 } else { count }
-    }
-
     /// The counter of messages in `state`, which must not be `Gone`.
     fn count_mut(&mut self, state: MessageState) -> &mut u64 {
         match state {
@@ -325,6 +327,7 @@ impl Queue {
         garbage.add(self.aging_suspended);
         garbage.add(self.browse_index);
         self.groups.into_iter().for_each(|groups| groups.discard(garbage));
+        self.tenants.into_iter().for_each(|tenants| tenants.discard(garbage));
         self.urgency.discard(garbage);
         self.topic.into_iter().for_each(|topic| topic.discard(garbage));
     }
@@ -439,6 +442,7 @@ impl Queue {
             (0, 0, 0, 0, 0);
         (self.held_bytes, self.scheduled) = (0, Volume::default());
         self.sent_total -= kept.len() as u64;
+        let old_tenants = self.tenants.take();
         for &slot in kept {
             messages.work.charge(1);
             messages[slot].next = NO_SLOT;
@@ -449,21 +453,21 @@ impl Queue {
             {
                 self.aging.insert(messages.age_key(slot), slot);
             }
+            if let Some(old) = &old_tenants
+                && let Some(tenants) = self.tenants_for(messages, slot)
+            {
+                tenants.add_kept(messages, slot, old);
+            }
         }
+        old_tenants.into_iter().for_each(|tenants| tenants.discard(garbage));
     }
 
-    /// The next message to deliver. `last` starts as `None`, and carries the group being delivered from one call to the
-    /// next within a receive.
-    #[inline]
-    pub(crate) fn next_to_deliver(
-        &self,
-        messages: &Messages,
-        last: &mut Option<GroupMemberKey>,
-    ) -> Option<Slot> {
-        match &self.groups {
-            None => self.urgency.first_by_priority().or_else(|| self.first_available()),
-            Some(groups) => groups.next_to_deliver(messages, last),
+    /// The index of tenants, if the queue has one or needs it for this message.
+    pub(crate) fn tenants_for(&mut self, messages: &Messages, slot: Slot) -> Option<&mut Tenants> {
+        if self.tenant_of(messages, slot).is_some() {
+            self.tenants.get_or_insert_default();
         }
+        self.tenants.as_deref_mut()
     }
 
     /// Updates the groups after a message has entered this queue or changed state, or (if `stays` is false) before it

@@ -1,6 +1,7 @@
 //! A queue's indexes of the messages that have a priority or a time to live, and the count of what its messages weigh
 //! beyond the usual. Next: `verbs::retention` for the end of a time to live.
 
+use super::volume::Volume;
 use crate::store::extension::Pending;
 use crate::store::garbage::Garbage;
 use crate::store::message::{MessageState, Slot};
@@ -12,7 +13,7 @@ use engine::ids::Position;
 
 #[derive(Clone, PartialEq, Default, Debug)]
 pub(crate) struct UrgencyIndex {
-    /// The available messages with a priority, in the order of their delivery. Empty in a grouped queue.
+    /// The available messages with a priority and no tenant, in the order of their delivery. Empty in a grouped queue.
     by_priority: BTreeMap<(Reverse<u8>, Position), Slot>,
     /// The available and delayed messages with a time to live, by its end and their place. Empty in a reorder buffer.
     by_expiry: BTreeMap<(Hlc, Position), Slot>,
@@ -26,6 +27,8 @@ pub(crate) struct UrgencyIndex {
     /// The number of messages that wait for room in the queue for dead letters or expired messages.
     pub(crate) outgoing: u64,
     pub(crate) jobs: u64,
+    /// The snoozed messages that look as if they waited for their producer's date, since no delivery of theirs counts.
+    pub(super) snoozed: Volume,
 }
 
 /// Which of the two indexes a queue keeps.
@@ -97,6 +100,9 @@ impl UrgencyIndex {
         self.with_ttl += has_ttl(messages, slot);
         self.outgoing += is_outgoing(messages, slot);
         self.jobs += u64::from(messages.job(slot).is_some());
+        if is_snoozed_unseen(messages, slot) {
+            self.snoozed.add(messages[slot].len);
+        }
         self.update(kept, messages, slot, messages[slot].state());
     }
 
@@ -105,6 +111,9 @@ impl UrgencyIndex {
         self.with_ttl -= has_ttl(messages, slot);
         self.outgoing -= is_outgoing(messages, slot);
         self.jobs -= u64::from(messages.job(slot).is_some());
+        if is_snoozed_unseen(messages, slot) {
+            self.snoozed.subtract(messages[slot].len);
+        }
         self.update(kept, messages, slot, MessageState::Gone);
     }
 
@@ -118,7 +127,7 @@ impl UrgencyIndex {
         let Some(urgency) = messages.urgency(slot) else { return };
         let (place, is_available) =
             (messages.queue_position(slot), state == MessageState::Available);
-        if urgency.priority > 0 && kept.priority {
+        if urgency.priority > 0 && kept.priority && messages.tenant(slot).is_none() {
             set_member(
                 &mut self.by_priority,
                 (Reverse(urgency.priority), place),
@@ -136,4 +145,8 @@ impl UrgencyIndex {
 
 fn is_outgoing(messages: &Messages, slot: Slot) -> u64 {
     matches!(messages.pending(slot), Some(Pending::DeadLetter(..))).into()
+}
+
+fn is_snoozed_unseen(messages: &Messages, slot: Slot) -> bool {
+    messages.pending(slot) == Some(&Pending::Snooze) && messages.is_scheduled(slot, &messages[slot])
 }

@@ -1,8 +1,9 @@
-//! What only some messages have: a shared body, a priority, a time to live, the cause of a failure or a job.
+//! What only some messages have: a shared body, a priority, a time to live, the cause of a failure, a job or a tenant.
 //! Next: `messages::copies`, which stores it.
 
 use super::job::Job;
 use super::message::Slot;
+use super::tenancy::Tenancy;
 use crate::legacy::Legacy;
 use crate::protocol::failure::FailureCause;
 use crate::protocol::topic::COPY_OFFSET_FIRST;
@@ -54,6 +55,8 @@ pub(crate) enum Pending {
     DeadLetter(FailureCause, Urgency),
     /// For a dropped message: when its producer's delay ends. Since level 10.
     Delay(Hlc),
+    /// Its delay is a snooze. Since level 11.
+    Snooze,
 }
 
 /// What snapshots and digests hold of the columns in this module.
@@ -65,16 +68,20 @@ pub(crate) struct Extension {
     pub(crate) cause: Option<FailureCause>,
     pub(crate) pending: Option<Arc<Pending>>,
     pub(crate) job: Option<Arc<Job>>,
+    pub(crate) tenancy: Option<Tenancy>,
 }
 
 /// Precedes a job, so that other messages pay nothing for it. No [`Role`] begins with this byte.
 const JOB_TAG: u8 = 250;
+/// The same for a tenancy, which follows the job.
+const TENANCY_TAG: u8 = 249;
 
 impl Extension {
     /// Appends the fields that exist at the current cluster level.
     pub(crate) fn write(&self, legacy: Legacy, out: &mut Vec<u8>) {
-        let Self { role, urgency, subject, cause, pending, job } = self;
+        let Self { role, urgency, subject, cause, pending, job, tenancy } = self;
         job.iter().for_each(|job| encoding::encode_into(&(JOB_TAG, job), out));
+        tenancy.iter().for_each(|it| encoding::encode_into(&(TENANCY_TAG, it), out));
         encoding::encode_into(&(role, urgency, subject, cause), out);
         if legacy.has_level(LEVEL_DELIVERY_CONTRACT) {
             encoding::encode_into(pending, out);
@@ -86,14 +93,20 @@ impl Extension {
         reader: &mut SnapshotReader<'_>,
     ) -> Result<Self, RestoreError> {
         let what = "a message's extension";
-        let mut job = None;
-        if legacy.has_level(LEVEL_SAFE_DEFAULTS) && reader.rest().first() == Some(&JOB_TAG) {
+        let is_next = |reader: &SnapshotReader<'_>, tag| {
+            legacy.has_level(LEVEL_SAFE_DEFAULTS) && reader.rest().first() == Some(&tag)
+        };
+        let (mut job, mut tenancy) = (None, None);
+        if is_next(reader, JOB_TAG) {
             job = Some(reader.value::<(u8, _)>("a job")?.1);
+        }
+        if is_next(reader, TENANCY_TAG) {
+            tenancy = Some(reader.value::<(u8, _)>("a tenant")?.1);
         }
         let (role, urgency, subject, cause) = reader.value(what)?;
         let pending =
             if legacy.has_level(LEVEL_DELIVERY_CONTRACT) { reader.value(what)? } else { None };
-        Ok(Self { role, urgency, subject, cause, pending, job })
+        Ok(Self { role, urgency, subject, cause, pending, job, tenancy })
     }
 }
 

@@ -19,6 +19,7 @@
 mod copies;
 mod frozen;
 mod jobs;
+mod tenants;
 
 pub(crate) use frozen::MessageMetadata;
 
@@ -32,6 +33,7 @@ use super::message::{
 };
 use super::slab::sparse::SparseColumn;
 use super::slab::{Column, SlotAllocator, StateVersion, chunk_of};
+use super::tenancy::Tenancy;
 use crate::protocol::dropped::DropCause;
 use crate::protocol::failure::FailureCause;
 use crate::protocol::message::Receipt;
@@ -102,6 +104,7 @@ pub(crate) struct Messages {
     causes: SparseColumn<Option<FailureCause>>,
     pending: SparseColumn<Option<Arc<Pending>>>,
     jobs: SparseColumn<Option<Arc<Job>>>,
+    tenancies: SparseColumn<Option<Tenancy>>,
     job_index: BTreeMap<(u64, Position), Slot>,
     /// The watch keys of jobs that have finished, gone or been cancelled since they were last taken.
     pub(crate) job_wake_ups: Vec<u64>,
@@ -207,6 +210,7 @@ impl Messages {
         self.causes.shrink(chunk, &is_used);
         self.pending.shrink(chunk, &is_used);
         self.jobs.shrink(chunk, &is_used);
+        self.tenancies.shrink(chunk, &is_used);
     }
 
     /// Reassigns a message to `queue` as a dead letter. The caller links it there.
@@ -376,6 +380,9 @@ impl Messages {
         self.set_pending(slot, None);
         if self.job(slot).is_some() {
             self.set_job(slot, None);
+        }
+        if self.tenancy(slot).is_some() {
+            self.tenancies.put(slot, None);
         }
         let message = &mut self.queued[slot];
         let before = message.clone();
@@ -618,6 +625,7 @@ impl Messages {
         self.causes.discard::<24>(garbage);
         self.pending.discard::<8>(garbage);
         self.jobs.discard::<8>(garbage);
+        self.tenancies.discard::<40>(garbage);
         garbage.add(self.job_index);
         self.copies_of_entry.discard::<4>(garbage);
         garbage.add(self.lapsed);

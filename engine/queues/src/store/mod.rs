@@ -15,3 +15,4 @@ pub(crate) mod message;
 pub(crate) mod messages;
 pub(crate) mod slab;
 pub(crate) mod table;
+pub(crate) mod tenancy;

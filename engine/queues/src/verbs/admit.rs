@@ -60,6 +60,7 @@ impl State {
             + self.id_ranges.state_bytes()
             + self.send_keys.state_bytes()
             + self.schedules.state_bytes()
+            + self.pacing.debts.weight() * weight::TENANT_DEBT_BYTES
             + calls * weight::CALL_RECORD_BYTES;
         PoolUse::new(
             Pool::State,
@@ -206,7 +207,7 @@ impl State {
         if self.legacy.scheduled_messages_block_room() {
             Volume::default()
         } else {
-            self.queues[id].scheduled
+            self.queues[id].awaiting_dates()
         }
     }
 

@@ -8,10 +8,11 @@
 //! - when an earlier message of its group is no longer leased or delayed. Only a ready group's first message can
 //!   expire, so a message that leaves passes the start of its age on to the next.
 //!
-//! Later leases do not count, so a message that fails for ever still expires.
+//! Later leases and snoozes do not count, so a message that fails or snoozes for ever still expires.
 //! Next: `state::queue` finds the message that has waited longest, `retention` drops it.
 
 use crate::state::State;
+use crate::store::extension::Pending;
 use crate::store::message::{MessageState, Slot};
 use engine::hlc::Hlc;
 
@@ -31,6 +32,10 @@ impl State {
             && !self.messages.extras(slot).is_backing_off
     }
 
+    pub(super) fn is_snoozed(&self, slot: Slot) -> bool {
+        self.messages.pending(slot) == Some(&Pending::Snooze)
+    }
+
     /// Before a leased or delayed message becomes available: restarts its age if it was delayed or its first lease
     /// outlasted the age limit, and restarts the age of the next message in its group.
     pub(super) fn restart_ages_after_lease_or_delay(&mut self, slot: Slot) {
@@ -39,7 +44,9 @@ impl State {
         let is_too_old = |max| self.messages.age_key(slot).0.after_millis(max) <= self.now;
         let is_spared =
             || self.messages.counted_deliveries(slot) <= 1 || self.messages.extras(slot).is_excused;
-        if self.does_delay_restart_age(slot) || is_spared() && max_age.is_some_and(is_too_old) {
+        let restarts =
+            self.does_delay_restart_age(slot) || is_spared() && max_age.is_some_and(is_too_old);
+        if restarts && !self.is_snoozed(slot) {
             self.restart_age(slot, self.now);
         }
         self.restart_age_of_next_in_group(slot);

@@ -43,7 +43,7 @@ impl State {
         }
         let queue = &self.queues[self.messages[slot].queue];
         let leaves = match cause {
-            FailureCause::Expired => queue.meta.expired_to().is_some(),
+            _ if cause.is_expiry() => queue.meta.expired_to().is_some(),
             FailureCause::Rejected { .. } => queue.dead_letter.is_some(),
             _ => {
                 self.has_no_delivery_left(slot)
@@ -94,7 +94,7 @@ impl State {
 
     /// The queue for such failures, created if need be. A deleted one comes back grouped if `from` is.
     fn open_dead_letter_queue(&mut self, from: QueueId, cause: &FailureCause) -> Option<QueueId> {
-        if *cause == FailureCause::Expired {
+        if cause.is_expiry() {
             let name = String::from(self.queues[from].meta.expired_to()?);
             return Some(self.find_or_create(&name));
         }

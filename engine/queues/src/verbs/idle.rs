@@ -85,7 +85,7 @@ impl State {
 
     /// Drops a queue's messages, or only the available ones if some are not due yet. Returns whether that is finished.
     fn drop_abandoned_messages(&mut self, id: QueueId, budget: &mut u32) -> bool {
-        let stays = self.queues[id].scheduled.count > 0;
+        let stays = self.queues[id].awaiting_dates().count > 0;
         while let Some(slot) =
             if stays { self.queues[id].first_available() } else { self.queues[id].first() }
         {

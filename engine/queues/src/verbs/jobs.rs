@@ -143,7 +143,7 @@ impl State {
                 });
                 return false;
             }
-            Settlement::Return | Settlement::Defer { .. } => {
+            Settlement::Return | Settlement::Defer { .. } | Settlement::Snooze { .. } => {
                 self.change_job(slot, |job| drop(job.attempts.pop()));
                 return self.finish_job(slot, false);
             }

@@ -72,7 +72,12 @@ impl State {
         if settings.grouped != queue.meta.is_grouped() && !self.is_empty(id) {
             return Err(Refusal::NotEmpty);
         }
-        let (was_paused, available) = (queue.meta.is_paused(), queue.available);
+        let old = queue.meta.settings.clone().unwrap_or_default();
+        settings.inherit_omitted_settings(&old, resets);
+        if settings.limits_tenants_of_groups() {
+            return Err(Refusal::TenantInGroups);
+        }
+        let was_paused = old.paused;
         let retention = core::mem::take(&mut settings.retention);
         // Changing an unrelated setting must not recreate a deleted dead-letter queue.
         let dead_letter = match retention.dead_letter == queue.retention().dead_letter {
@@ -82,11 +87,6 @@ impl State {
         if !self.legacy.age_never_restarts() && was_paused && !settings.paused {
             self.queues[id].history.resumed = (self.now, self.place_next);
         }
-        self.queues[id]
-            .meta
-            .settings
-            .iter()
-            .for_each(|old| settings.inherit_omitted_settings(old, resets));
         let (before, timeouts) =
             (&self.queues[id].meta, [settings.unused_millis_max, settings.abandon_after_millis]);
         if !self.legacy.new_timeouts_wake_nobody()
@@ -105,9 +105,9 @@ impl State {
         self.queues.change_meta(id, |meta| meta.settings = Some(Arc::new(settings)));
         self.bump_revision(id);
         self.schedule_drop(id);
-        if was_paused && available > 0 {
-            self.queues.wake(id);
-            self.queues[id].woken = available;
+        self.apply_new_limits(id, &old);
+        if was_paused {
+            self.queues.wake_many(id, u64::MAX);
         }
         Ok(Response::Done)
     }
@@ -136,6 +136,7 @@ impl State {
             self.calls.deletions.record_deletion(&self.queues[queue].name, self.index);
         }
         self.unsubscribe_all_leading_to(queue);
+        self.forget_limits(queue);
         self.queues.delete(queue);
         count
     }

@@ -13,6 +13,7 @@ mod definitions;
 mod dropped;
 mod idle;
 mod jobs;
+mod limits;
 mod lookup;
 mod manage;
 mod migrate;
@@ -32,6 +33,7 @@ mod route;
 mod schedules;
 mod send;
 mod settle;
+mod tenants;
 mod ticks;
 mod timers;
 mod topics;
@@ -49,6 +51,7 @@ use super::store::message::QueueId;
 use crate::protocol::accounting::RemovalCause;
 use alloc::sync::Arc;
 use alloc::vec;
+use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::state_machine::CommandContext;
 use retention::MayMove;
@@ -159,6 +162,14 @@ impl State {
                 Response::Settled(vec![self.add_note(queue, *lease, note)])
             }
             RequestKind::Cancel(job) => self.cancel_job(name, job, options.as_of)?,
+            RequestKind::LimitTenant(tenant, limits) => {
+                self.set_tenant_limits(existing?, tenant, **limits)?;
+                Response::Done
+            }
+            RequestKind::EndSnooze(tenant) => {
+                self.set_snooze(existing?, tenant.as_ref(), Hlc::ZERO);
+                Response::Done
+            }
             RequestKind::RestoreDropped { filter, max } => {
                 Response::Dropped(self.restore_dropped(existing?, **filter, *max).into())
             }
@@ -176,6 +187,9 @@ impl State {
                 return Err(Refusal::Reserved.into());
             }
             RequestKind::Create(_) if queue.is_some() => return Err(Refusal::Exists.into()),
+            RequestKind::Create(settings) if settings.limits_tenants_of_groups() => {
+                return Err(Refusal::TenantInGroups.into());
+            }
             RequestKind::Create(settings) => {
                 self.admit_settings(name, settings)?;
                 let queue = self.find_or_create(name);

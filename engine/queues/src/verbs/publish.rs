@@ -21,12 +21,13 @@ use engine::state_machine::CommandContext;
 use hashbrown::hash_table::Entry;
 
 /// What all copies of a message have in common.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Original {
     pub(super) publication: Slot,
     pub(super) id: MessageId,
     /// The hash of its group; 0 for none.
     pub(super) group: u64,
+    pub(super) tenant: Option<Arc<str>>,
     pub(super) urgency: Urgency,
     /// When its own delay ends, if it has one.
     pub(super) due: Option<Hlc>,
@@ -86,6 +87,7 @@ impl State {
             publication,
             id: sent.id(),
             group: options.group.as_ref().map_or(0, |name| self.queues.id_scope().hash_group(name)),
+            tenant: self.tenant_of_new(sent).map(Into::into),
             urgency: Urgency::new(options.priority, options.ttl_millis, self.now),
             due: (options.delay_millis > 0)
                 .then(|| self.delay_end(options.delay_millis, Some(options))),
@@ -169,6 +171,7 @@ impl State {
         if original.group != 0 {
             self.messages.change_extras(slot, |extras| extras.group = original.group);
         }
+        original.tenant.iter().for_each(|it| self.messages.set_tenant(slot, it.clone()));
         let priority = original.urgency.priority;
         self.messages.set_urgency(slot, Urgency { priority, ..Urgency::default() });
         let delay = due.filter(|due| self.is_ahead(*due)).map(Pending::Delay);
@@ -229,6 +232,7 @@ impl State {
         {
             self.messages.change_extras(slot, |extras| extras.group = original.group);
         }
+        original.tenant.iter().for_each(|it| self.messages.set_tenant(slot, it.clone()));
         self.messages.set_urgency(slot, original.urgency);
         Some(slot)
     }

@@ -124,6 +124,11 @@ impl State {
             self.message_count -= count;
         }
         self.count_removals(id, RemovalCause::Purged, count);
+        self.schedule_hold(id);
+        if self.queues[id].meta.concurrency().is_some() || self.queues[id].tenants.is_some() {
+            // Purged leases no longer count.
+            self.queues.wake_many(id, u64::MAX);
+        }
         self.queues.mark_changed(id);
         self.free_detached(FREED_PER_STEP_MAX.cap(usize::try_from(count).unwrap_or(usize::MAX)));
         count

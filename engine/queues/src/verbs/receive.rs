@@ -68,6 +68,7 @@ impl State {
 
     #[inline]
     fn fill_batch(&mut self, queue: QueueId, max: u32, mode: ReceiveMode, batch: &mut Batch) {
+        let max = self.allowed_deliveries(queue, max, mode);
         let count = self.queues[queue].ready_count().min(u64::from(max));
         let may_expire = self.queues[queue].urgency.has_expiring();
         let first = || self.queues[queue].next_to_deliver(&self.messages, &mut None);
@@ -83,6 +84,7 @@ impl State {
         let Batch { token, until, deliveries, relocated, notes } = batch;
         *deliveries = Vec::with_capacity(count as usize);
         let (mut bytes, mut last) = (0, None);
+        let has_tenants = self.queues[queue].tenants.is_some();
         while let Some(slot) = self.queues[queue].next_to_deliver(&self.messages, &mut last) {
             let message = &self.messages[slot];
             bytes += message.len as usize;
@@ -98,8 +100,15 @@ impl State {
             if let Some(notes) = notes {
                 self.record_delivery_metadata(slot, notes);
             }
+            let tenant = has_tenants.then(|| self.messages.tenant(slot).cloned());
             deliveries.push(self.deliver(queue, slot, *token, *until));
+            tenant.iter().for_each(|tenant| self.end_turn(queue, tenant.as_ref()));
         }
+        if has_tenants {
+            // Limits may have allowed far fewer than are available, and a session keeps the reply.
+            deliveries.shrink_to_fit();
+        }
+        self.charge_queue(queue, deliveries.len() as u64);
         let (history, count) = (&mut self.queues[queue].history, deliveries.len() as u64);
         history.returned = history.returned.saturating_sub(count);
         if !self.legacy.deliveries_are_uncounted() {

@@ -31,9 +31,11 @@ impl State {
         let deleted = self.calls.deletions.last_deletion_index(request.queue);
         let changed = match request.verb {
             RequestKind::Delete => history.map_or(LogIndex::ZERO, |it| it.created),
-            RequestKind::Create(_) | RequestKind::Update(_) | RequestKind::Schedule { .. } => {
-                history.map_or(deleted, |it| it.created)
-            }
+            RequestKind::Create(_)
+            | RequestKind::Update(_)
+            | RequestKind::Schedule { .. }
+            | RequestKind::LimitTenant(..)
+            | RequestKind::EndSnooze(_) => history.map_or(deleted, |it| it.created),
             RequestKind::StartRedrive { .. } => {
                 history.map_or(deleted, |it| it.created.max(it.redriven))
             }

@@ -223,7 +223,9 @@ impl State {
     fn pending_copies(&self, slot: Slot) -> (Option<Hlc>, &[u64]) {
         match self.messages.pending(slot) {
             Some(Pending::Copies { due, owed_to }) => (*due, owed_to),
-            Some(Pending::DeadLetter(..) | Pending::Delay(_)) | None => (None, &[]),
+            Some(Pending::DeadLetter(..) | Pending::Delay(_) | Pending::Snooze) | None => {
+                (None, &[])
+            }
         }
     }
 
@@ -232,6 +234,7 @@ impl State {
             publication: self.messages.copy_of(slot).expect("a topic holds copies").publication,
             id: self.queues[topic].mask.id(self.messages.key(slot)),
             group: self.messages.extras(slot).group,
+            tenant: self.messages.tenant(slot).cloned(),
             urgency: self.messages.urgency(slot).unwrap_or_default(),
             due: self.pending_copies(slot).0,
         }

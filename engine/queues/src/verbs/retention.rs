@@ -258,9 +258,10 @@ impl State {
         if expired.and(self.messages.urgency(slot)).is_some_and(|it| self.is_ttl_suspended(it)) {
             return self.hide_expired(slot);
         }
+        let held_back = self.held_back(slot).map(|it| FailureCause::HeldBack(it.by));
         if is_moved {
             self.prepare_state_change(slot);
-            return self.dead_letter(slot, FailureCause::Expired);
+            return self.dead_letter(slot, held_back.unwrap_or(FailureCause::Expired));
         }
         if self.queues[queue].is_topic() {
             let work = self.settle_replays_before_drop(queue, slot);
@@ -271,7 +272,7 @@ impl State {
             None if self.queues[queue].is_over_limit() => DropCause::SizeLimit,
             None => DropCause::MaxAge,
         };
-        self.drop_message(slot, cause);
+        self.drop_failed_message(slot, cause, held_back.filter(|_| cause != DropCause::SizeLimit));
     }
 
     /// Checks that every queue is scheduled no later than its next drop.

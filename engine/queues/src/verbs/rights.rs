@@ -66,6 +66,8 @@ pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
         RequestKind::Remove(_)
         | RequestKind::RemoveAt { .. }
         | RequestKind::Cancel(_)
+        | RequestKind::LimitTenant(..)
+        | RequestKind::EndSnooze(_)
         | RequestKind::Purge
         | RequestKind::RestoreDropped { .. }
         | RequestKind::DiscardDropped(_)
@@ -114,6 +116,7 @@ fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {
         | Inquiry::Schedule { .. }
         | Inquiry::Order { .. }
         | Inquiry::CompletedJobs { .. }
+        | Inquiry::HeldBack { .. }
             if user.check_observe().is_ok() =>
         {
             return Ok(());
@@ -122,6 +125,7 @@ fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {
         | Inquiry::DescribeInDetail { queue }
         | Inquiry::Order { queue }
         | Inquiry::CompletedJobs { queue }
+        | Inquiry::HeldBack { queue }
         | Inquiry::Flow(Target::Queue(queue)) => {
             (queue, Right::Browse, &[Right::Send, Right::Receive, Right::Manage][..])
         }
@@ -132,9 +136,9 @@ fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {
         Inquiry::Flow(Target::Topic(topic)) | Inquiry::Routing { topic } => {
             return topics::check_inquiry(user, &TopicInquiry::Describe { topic: topic.clone() });
         }
-        Inquiry::Schedules { queue: Some(queue), .. } | Inquiry::Schedule { queue, .. } => {
-            (queue, Right::Browse, &[Right::Manage][..])
-        }
+        Inquiry::Schedules { queue: Some(queue), .. }
+        | Inquiry::Schedule { queue, .. }
+        | Inquiry::Tenants { queue, .. } => (queue, Right::Browse, &[Right::Manage][..]),
         Inquiry::Dropped { queue, .. }
         | Inquiry::Job { queue, .. }
         | Inquiry::Jobs { queue, .. } => (queue, Right::Browse, &[][..]),

@@ -61,6 +61,9 @@ impl State {
         settings: &ScheduleSettings,
     ) -> Result<(), RefusalCause> {
         self.check_grouping(&key.0, settings.group.is_some(), settings.priority > 0)?;
+        if settings.tenant.is_some() && self.is_grouped(&key.0) {
+            return Err(Refusal::TenantInGroups.into());
+        }
         let (utc, settings) = (self.timeline.utc(self.now), Arc::new(settings.clone()));
         let old_bytes = old.as_ref().map_or(0, Schedule::state_bytes);
         let mut gap = None;

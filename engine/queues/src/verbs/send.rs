@@ -36,6 +36,9 @@ impl State {
             Some(name),
             messages.has_option(|it| self.expires_unseen(name, it)),
         )?;
+        if messages.may_have_headers() {
+            messages.iter().try_for_each(|(sent, _)| self.check_tenant_of_new(&sent, false))?;
+        }
         self.admit_send(messages, is_transient)?;
         Ok(match messages {
             // Fast path: a send of one message is parsed only once.
@@ -63,12 +66,14 @@ impl State {
         has_group: bool,
         has_priority: bool,
     ) -> Result<(), Refusal> {
-        let is_grouped =
-            || self.queues.find(name).is_some_and(|queue| self.queues[queue].groups.is_some());
-        if has_group && !is_grouped() {
+        if has_group && !self.is_grouped(name) {
             return Err(Refusal::NotGrouped);
         }
-        if has_priority && is_grouped() { Err(Refusal::PriorityInGroups) } else { Ok(()) }
+        if has_priority && self.is_grouped(name) { Err(Refusal::PriorityInGroups) } else { Ok(()) }
+    }
+
+    pub(super) fn is_grouped(&self, name: &str) -> bool {
+        self.queues.find(name).is_some_and(|queue| self.queues[queue].groups.is_some())
     }
 
     /// Whether a send's time to live ends within its delay, which may be that of its queue.
@@ -245,6 +250,9 @@ impl State {
         }
         if let Some(SendOptions { priority, ttl_millis, .. }) = options {
             self.messages.set_urgency(slot, Urgency::new(*priority, *ttl_millis, self.now));
+        }
+        if let Some(tenant) = self.tenant_of_new(sent) {
+            self.messages.set_tenant(slot, tenant.into());
         }
         if options.is_some_and(|it| it.track) || self.queues[queue].meta.tracks_all() {
             self.track(slot, queue, sent.id());

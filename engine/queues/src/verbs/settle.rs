@@ -13,6 +13,7 @@ use crate::protocol::operation::Settlement;
 use crate::protocol::outcome::Settled;
 use crate::protocol::request::LeaseSettlements;
 use crate::state::State;
+use crate::store::extension::Pending;
 use crate::store::holds::LeaseOrDelay;
 use crate::store::message::{QueueId, Slot};
 use alloc::sync::Arc;
@@ -117,6 +118,9 @@ impl State {
             let queue = self.messages[hold.slot].queue;
             self.queues.touch_by_receiver(queue, self.now);
         }
+        if let Settlement::Snooze { delay_millis, holds_tenant: true } = settlement {
+            self.snooze_tenant(hold.slot, self.now.after_millis(delay_millis));
+        }
         if self.is_job_at_home(hold.slot) && self.settle_job(hold.slot, settlement, reason) {
             return Settled::Done;
         }
@@ -136,6 +140,7 @@ impl State {
                 self.dead_letter(hold.slot, FailureCause::Rejected { reason: reason.cloned() })
             }
             Settlement::Defer { delay_millis } => self.defer(hold, delay_millis),
+            Settlement::Snooze { delay_millis, .. } => self.snooze(hold, delay_millis),
         }
         Settled::Done
     }
@@ -180,7 +185,9 @@ impl State {
         let (slot, last) = self.find_last_lease(queue, lease.position)?;
         let is_grouped = self.queues[self.messages[slot].queue].groups.is_some();
         let token = match settlement {
-            _ if settlement.is_extension() && self.is_cancelling(slot) => {
+            _ if settlement.is_extension()
+                && (self.is_cancelling(slot) || self.exceeds_concurrency(slot, 0)) =>
+            {
                 return Err(Settled::Expired);
             }
             Settlement::Remove | Settlement::Hide { .. } if !is_grouped => last,
@@ -241,6 +248,14 @@ impl State {
         self.messages.change_extras(hold.slot, |extras| extras.is_backing_off = false);
         let until = self.now.after_millis(delay_millis);
         self.start_lease_or_delay(LeaseOrDelay { until, token: LeaseToken::ZERO, ..hold });
+    }
+
+    /// The message has reached an application, so no earlier handle becomes valid again.
+    #[inline(never)]
+    fn snooze(&mut self, hold @ LeaseOrDelay { slot, .. }: LeaseOrDelay, delay_millis: u64) {
+        self.messages.change_extras(slot, |extras| extras.previous = LeaseToken::ZERO);
+        self.defer(hold, delay_millis);
+        self.change_extension(slot, |all| all.set_pending(slot, Some(Arc::new(Pending::Snooze))));
     }
 
     fn uncount_delivery(&mut self, slot: Slot) {

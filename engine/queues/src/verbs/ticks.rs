@@ -10,6 +10,7 @@ use crate::protocol::operation::{Action, Operation, SendOptions};
 use crate::protocol::request::Request;
 use crate::protocol::response::RefusalCause;
 use crate::protocol::schedule::{SCHEDULE_HEADER, ScheduleSettings, TICK_HEADER, TickError};
+use crate::protocol::tenant::TENANT_HEADER;
 use crate::protocol::tick::{Cursor, Decision, Plan, Step};
 use crate::state::State;
 use crate::state::gaps::{Gap, Timetable};
@@ -62,14 +63,16 @@ impl State {
     }
 
     fn send_operation(&self, schedule: &Schedule, tick: Hlc, now: Hlc) -> Operation {
-        let ScheduleSettings { body, mut headers, group, priority, ttl_millis, track, .. } =
-            (*schedule.settings).clone();
+        let ScheduleSettings {
+            body, mut headers, group, priority, ttl_millis, track, tenant, ..
+        } = (*schedule.settings).clone();
         let (queue, name) = &schedule.key;
         headers.extend([
             (SCHEDULE_HEADER.into(), (**name).into()),
             (TICK_HEADER.into(), tick.to_rfc3339()),
         ]);
         headers.extend(group.as_deref().map(Message::group_header));
+        headers.extend(tenant.map(|it| (TENANT_HEADER.into(), it)));
         // The hash is keyed, so no sender can take the id in advance.
         let hash = self.queues.id_scope().hash_scoped(&encoding::encode(&(tick, queue)), name);
         let random = core::array::from_fn(|at| hash[at / 8].to_le_bytes()[at % 8]);

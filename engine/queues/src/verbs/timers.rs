@@ -58,6 +58,7 @@ impl State {
         }
         self.drops.renew_budget();
         self.drop_excess(MayMove::Yes);
+        self.end_due_holds();
         if !self.subscriptions.replaying.is_empty() {
             self.continue_replay();
         }
@@ -100,7 +101,7 @@ impl State {
         FORGET_PER_ADVANCE_MIN.note_if(true);
     }
 
-    /// The earliest time at which a lease or delay ends, an unused queue is deleted, a message is dropped, or a redrive or
+    /// The earliest time at which a lease, delay or hold ends, an unused queue is deleted, a message is dropped, or a redrive or
     /// replay continues. It is in the past if more was due than one log entry handles. The expiry of ids, deduplication keys
     /// and call records counts only if there are many of them.
     pub(crate) fn next_deadline(&self) -> Option<Hlc> {
@@ -121,7 +122,8 @@ impl State {
             .send_keys
             .tick_deadline(self.key_clock())
             .filter(|_| !self.legacy.key_clock_has_no_timer());
-        let forgetting = [ids, ranges, keys, done, receives, tick];
+        let forgetting =
+            [ids, ranges, keys, done, receives, tick, self.pacing.debts.cleanup_deadline()];
         let forgetting = forgetting
             .into_iter()
             .flatten()
@@ -129,10 +131,19 @@ impl State {
             .filter(|_| !self.legacy.forgetting_has_no_timer());
         let replay = self.next_replay().map(|_| Hlc::ZERO);
         let discard = if self.dropped.count > 0 { self.next_discard_deadline() } else { None };
-        [hold, excess, discard, self.queues.next_deadline(&self.timeline), forgetting, replay]
-            .into_iter()
-            .flatten()
-            .min()
+        let limit = self.pacing.first_timer().map(|(at, _)| at);
+        [
+            hold,
+            limit,
+            excess,
+            discard,
+            self.queues.next_deadline(&self.timeline),
+            forgetting,
+            replay,
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// The clock for expiring message ids and call ids: log time without outages.

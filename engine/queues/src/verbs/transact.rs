@@ -9,7 +9,7 @@ use crate::protocol::response::RefusalCause;
 use crate::protocol::transaction::{PutView, TransactionView};
 use crate::state::queue::Queue;
 use crate::state::{CommandPauseState, State};
-use crate::store::message::Slot;
+use crate::store::message::{MessageState, Slot};
 use crate::verbs::admit::Credit;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -117,12 +117,18 @@ impl State {
 
     /// The messages that the transaction settles.
     fn check_settlements(&self, transaction: &TransactionView<'_>) -> Result<Vec<Slot>, Refusal> {
-        let mut seen = BTreeSet::new();
+        let (mut seen, mut resumed) = (BTreeSet::new(), 0);
+        // Leases that have ended count again if they are extended, perhaps all against one limit.
+        let mut fits = |slot: Slot, how: Settlement| {
+            let resumes = how.is_extension() && self.messages[slot].state() != MessageState::Leased;
+            resumed += u64::from(resumes);
+            !resumes || !self.exceeds_concurrency(slot, resumed - 1)
+        };
         let each =
             (0..).zip(&transaction.settle).map(|(ordinal, &(queue, lease, settlement))| match self
                 .find_settled(self.queues.find(queue), lease, settlement)
             {
-                Ok((slot, _)) if seen.insert(lease.position) => Ok(slot),
+                Ok((slot, _)) if seen.insert(lease.position) && fits(slot, settlement) => Ok(slot),
                 Ok(_) | Err(_) => Err(Refusal::LeaseLost { ordinal }),
             });
         each.collect()
@@ -198,6 +204,7 @@ impl State {
     }
 
     fn check_put(&self, put: &PutView<'_>, work: &mut u64) -> Result<Routing, Refusal> {
+        self.check_tenant_of_new(&put.sending.sent, put.publish.is_some())?;
         let Some(choice) = &put.publish else {
             if queue_of_buffer(put.to()).is_some() {
                 return Err(Refusal::Reserved);

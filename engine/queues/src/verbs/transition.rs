@@ -1,12 +1,13 @@
 //! The transitions of a message between states and between queues.
 //!
-//! Only these functions change a message's state. Each keeps the counters, the groups, the wake-ups of watchers and the
+//! Only these functions change a message's state. Each keeps the counters, the groups, the tenants, the wake-ups of watchers and the
 //! schedule of drops in step. A message is first [hidden](State::hide), and then given its next state or removed.
 
 use crate::protocol::accounting::RemovalCause;
 use crate::protocol::dropped::DropCause;
 use crate::protocol::failure::FailureCause;
 use crate::state::State;
+use crate::state::tenants::Transition;
 use crate::store::extension::{CopyOf, Pending, Urgency};
 use crate::store::holds::LeaseOrDelay;
 use crate::store::message::{DeadLetter, MessageState, QueueId, QueuedMessage, Slot};
@@ -15,11 +16,14 @@ use alloc::sync::Arc;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, Position};
 
+const ENTERS: Transition = [MessageState::Gone, MessageState::Available];
+
 impl State {
     /// Appends a message that was just sent.
     #[inline(always)]
     pub(super) fn append(&mut self, queue: QueueId, slot: Slot, len: u32) {
         self.queues[queue].push(&mut self.messages, slot, queue, len);
+        self.note_transition(queue, slot, ENTERS);
         self.update_group(queue, slot);
         self.on_message_available(queue);
     }
@@ -27,6 +31,7 @@ impl State {
     /// Appends a message that was just sent, and is not available before `until`.
     pub(super) fn append_delayed(&mut self, queue: QueueId, slot: Slot, len: u32, until: Hlc) {
         self.queues[queue].push(&mut self.messages, slot, queue, len);
+        self.note_transition(queue, slot, ENTERS);
         self.delay_new_message(slot, until);
     }
 
@@ -37,6 +42,7 @@ impl State {
         self.dead_letters.insert(&self.messages, &mut self.queues, slot);
         self.keep_suspended_on_arrival(queue, slot);
         self.queues[queue].push_dead_letter(&mut self.messages, slot);
+        self.note_transition(queue, slot, ENTERS);
         if self.is_ahead(due) {
             return self.delay_new_message(slot, due);
         }
@@ -101,6 +107,9 @@ impl State {
             self.restart_ages_after_lease_or_delay(slot);
             self.queues[queue].history.returned += 1;
         }
+        if self.is_snoozed(slot) {
+            self.change_extension(slot, |all| all.set_pending(slot, None));
+        }
         self.set_state(slot, MessageState::Available);
         self.queues[queue].unhide(&self.messages, slot);
         self.note_stored_arrival(queue, self.messages[slot].len);
@@ -159,10 +168,20 @@ impl State {
         self.dead_letters.insert(&self.messages, &mut self.queues, slot);
         self.keep_suspended_on_arrival(to, slot);
         self.queues[to].push_dead_letter(&mut self.messages, slot);
+        self.note_transition(to, slot, ENTERS);
     }
 
     /// Drops a message that is in a queue, whatever its state.
     pub(super) fn drop_message(&mut self, slot: Slot, cause: DropCause) {
+        self.drop_failed_message(slot, cause, None);
+    }
+
+    pub(super) fn drop_failed_message(
+        &mut self,
+        slot: Slot,
+        cause: DropCause,
+        failure: Option<FailureCause>,
+    ) {
         let message = &self.messages[slot];
         let is_scheduled = self.messages.is_scheduled(slot, message);
         let is_early = message.state() == MessageState::Delayed && message.is_never_delivered();
@@ -172,7 +191,7 @@ impl State {
         let delay = keeps_delay.then(|| self.leases.find(self.messages.position(slot))).flatten();
         let due = delay.map(|it| it.until).filter(|due| self.is_ahead(*due));
         self.prepare_state_change(slot);
-        if self.drop_hidden(slot, cause, None)
+        if self.drop_hidden(slot, cause, failure)
             && let Some(due) = due
         {
             self.change_extension(slot, |all| {
@@ -269,8 +288,9 @@ impl State {
     #[inline]
     fn set_state(&mut self, slot: Slot, state: MessageState) {
         self.messages.work.charge(1);
-        let queue = self.messages[slot].queue;
+        let (queue, before) = (self.messages[slot].queue, self.messages[slot].state());
         self.queues[queue].set_state(&mut self.messages, slot, state);
+        self.note_transition(queue, slot, [before, state]);
         self.queues.mark_changed(queue);
         self.update_group(queue, slot);
         if self.messages.urgency(slot).is_some() {
@@ -294,10 +314,11 @@ impl State {
         }
     }
 
-    /// Before a message leaves its queue, removes it from its group and from the indexes of priority and expiry.
+    /// Before a message leaves its queue, removes it from its group or tenant, and from the indexes of priority and expiry.
     #[inline]
     fn leave_indexes(&mut self, slot: Slot) {
         let queue = self.messages[slot].queue;
+        self.note_transition(queue, slot, [self.messages[slot].state(), MessageState::Gone]);
         if self.messages.may_be_extended(slot) {
             self.queues[queue].unindex_extension(&self.messages, slot);
         }

@@ -22,6 +22,7 @@ mod jobs;
 mod journal;
 mod leaps;
 mod lifecycle;
+mod limits;
 mod operations;
 mod pools;
 mod queue;
@@ -31,6 +32,7 @@ mod room;
 mod routing;
 mod situations;
 mod size_limit;
+mod tenants;
 mod topic_reads;
 mod topics;
 mod transactions;
@@ -126,6 +128,7 @@ pub struct QueueModel {
     topics: topics::Topics,
     calls: calls::Calls,
     dropped: dropped::Dropped,
+    debts: limits::Debts,
     /// The new messages of the current command that are too large for their queues.
     oversized: Vec<(QueueNumber, Position)>,
     pools: pools::CapacityPools,
@@ -168,6 +171,7 @@ impl QueueModel {
             topics: topics::Topics::default(),
             calls: calls::Calls::default(),
             dropped: dropped::Dropped::default(),
+            debts: limits::Debts::default(),
             oversized: Vec::new(),
             pools: pools::CapacityPools::default(),
             leaps: leaps::LogTimeJumps::default(),
@@ -214,6 +218,7 @@ impl QueueModel {
         self.delete_abandoned_queues();
         (self.drops_left, self.topics.entry_work) = (DROPS_PER_ENTRY_MAX.get(), 0);
         self.drop_messages_over_limits(true);
+        self.end_due_holds();
         self.continue_replay();
         self.free_expired_dedup_records();
         self.cap_requeued_message_counts();
@@ -417,8 +422,7 @@ impl QueueModel {
         if self.level_supports_idempotent_calls() {
             self.message_mut(queue, position).source = Some(queue);
         }
-        let is_recreated =
-            !self.numbers.contains_key(dead_letter) && cause != FailureCause::Expired;
+        let is_recreated = !self.numbers.contains_key(dead_letter) && !failures::is_expiry(&cause);
         let to = self.find_or_create(dead_letter);
         if is_recreated && self.has_contract() && !self.queues[to].is_room {
             self.queues[to].settings.grouped = self.queues[queue].settings.grouped;
@@ -441,7 +445,7 @@ impl QueueModel {
     ) {
         self.restart_age_of_next_in_group(queue, position);
         let place = self.letters.insert(position, self.place_next).unwrap_or(position);
-        let mut message = self.queues[queue].remove(place);
+        let mut message = self.take_out(queue, place);
         if self.queues[queue].is_room {
             // Leaving a reorder buffer does not count as a delivery.
             message.attempts = 0;
@@ -482,8 +486,16 @@ impl QueueModel {
             self.limited.push(queue);
         }
         self.queues[queue].sent_total += 1;
+        let tenant = self.queues[queue].tenant_of(&message).map(String::from);
         self.queues[queue].insert(place, message);
+        self.update_turn(queue, tenant.as_deref());
         self.journal_arrival(queue, position);
+    }
+
+    fn take_out(&mut self, queue: QueueNumber, place: Position) -> QueuedMessage {
+        let message = QueuedMessage { is_snoozed: false, ..self.queues[queue].remove(place) };
+        self.update_turn(queue, self.queues[queue].tenant_of(&message));
+        message
     }
 
     /// Applies a write, and returns the expected reply.
@@ -562,6 +574,7 @@ impl QueueModel {
         self.update_ages_on_availability_change(queue, position, holder);
         let place = self.sort_key(position);
         let before = self.queues[queue].set_lease_state(place, holder);
+        self.update_turn(queue, self.tenant_at(queue, position).as_deref());
         if let Some(until) = before.held_until() {
             self.deadlines.remove(&(until, position, queue));
         }
@@ -584,7 +597,7 @@ impl QueueModel {
         self.journal_removal(queue, position);
         self.restart_age_of_next_in_group(queue, position);
         let place = self.letters.remove(&position).unwrap_or(position);
-        let message = self.queues[queue].remove(place);
+        let message = self.take_out(queue, place);
         if let Some(until) = message.holder.held_until() {
             self.deadlines.remove(&(until, position, queue));
         }

@@ -11,6 +11,7 @@ const STRUCTS: &str = "Operation CallOptions SendOptions QueueSettings Retention
                        SubscriptionSettings Transaction Put FilterChoice";
 
 const JOBS: &str = "../../tests/tests/queue_model/jobs.rs";
+const TENANTS: &str = "../../tests/tests/queue_model/tenants.rs";
 
 /// What the generator omits, with the file that uses it and the text by which it does.
 const ELSEWHERE: &[(&str, &str, &str)] = &[
@@ -30,6 +31,15 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ("track", JOBS, ".track"),
     ("results", JOBS, ".results"),
     ("keep_finished_millis", JOBS, ".keep_finished_millis"),
+    ("Snooze", TENANTS, "Settlement::Snooze"),
+    ("LimitTenant", TENANTS, "Action::LimitTenant"),
+    ("EndSnooze", TENANTS, "Action::EndSnooze"),
+    ("concurrency", TENANTS, ".concurrency ="),
+    ("rate", TENANTS, ".rate ="),
+    ("tenant_concurrency", TENANTS, ".tenant_concurrency ="),
+    ("tenant_rate", TENANTS, ".tenant_rate ="),
+    ("Tenants", "checkers/oracle/queues/tenants.rs", "Inquiry::Tenants"),
+    ("HeldBack", "checkers/oracle/queues/tenants.rs", "Inquiry::HeldBack"),
     ("Job", "checkers/oracle/queues/jobs.rs", "Inquiry::Job "),
     ("Jobs", "checkers/oracle/queues/jobs.rs", "Inquiry::Jobs"),
     ("Cancellations", "checkers/oracle/queues/jobs.rs", "Inquiry::Cancellations"),

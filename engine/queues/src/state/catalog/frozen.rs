@@ -4,6 +4,7 @@ use crate::legacy::Legacy;
 use crate::protocol::accounting::TopicRouting;
 use crate::protocol::settings::Retention;
 use crate::state::meta::{Namespace, QueueHistory, QueueMeta};
+use crate::state::pacing::{Overrides, Pace};
 use crate::state::queue::{Queue, Volume};
 use crate::state::removals::Removals;
 use crate::state::subscribers::{Subscriber, TopicCounters};
@@ -34,6 +35,8 @@ pub(crate) struct QueueHeader {
     pub(crate) removals: Removals,
     pub(crate) routing: TopicRouting,
     pub(crate) tolerated: Volume,
+    pub(crate) pace: Pace,
+    pub(crate) overrides: Overrides,
 }
 
 impl QueueHeader {
@@ -54,6 +57,8 @@ impl QueueHeader {
             removals: queue.removals,
             routing: queue.routing,
             tolerated: queue.tolerated,
+            pace: queue.pace,
+            overrides: queue.overrides.clone(),
         }
     }
 }

@@ -107,6 +107,18 @@ impl Queue {
         })
     }
 
+    pub(crate) fn check_tenants(&self, messages: &Messages) {
+        let mut all = self.messages_after(messages, None);
+        let has_no_part = |slot| {
+            self.tenant_of(messages, slot).is_none()
+                && messages.tenancy(slot).is_none_or(|it| it.turn.is_none())
+        };
+        match &self.tenants {
+            Some(it) => it.check(messages, all, |name| self.overrides.limits_of(name).concurrency),
+            None => assert!(all.all(has_no_part), "tenants_are_counted"),
+        }
+    }
+
     pub(crate) fn check_urgency_index(&self, messages: &Messages) {
         let mut rebuilt = UrgencyIndex::default();
         for slot in self.messages_after(messages, None).filter(|it| messages.may_be_extended(*it)) {

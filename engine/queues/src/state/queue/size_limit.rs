@@ -3,28 +3,8 @@
 //! Since level 10 only a new message evicts. A stored one that becomes available in a full queue raises the queue's
 //! *tolerated* excess instead, which shrinks again as the queue drains. Next: `verbs::retention`, `verbs::admit`.
 
-use super::Queue;
-
-use bincode::{Decode, Encode};
+use super::{Queue, Volume};
 use engine::limits::usage::{Pool, PoolUse};
-
-/// A number of messages, and their encoded size.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Encode, Decode)]
-pub(crate) struct Volume {
-    pub(crate) count: u64,
-    pub(crate) bytes: u64,
-}
-
-impl Volume {
-    pub(super) fn add(&mut self, len: u32) {
-        (self.count, self.bytes) = (self.count + 1, self.bytes + u64::from(len));
-    }
-
-    pub(crate) fn subtract(&mut self, len: u32) {
-        (self.count, self.bytes) =
-            (self.count.saturating_sub(1), self.bytes.saturating_sub(len.into()));
-    }
-}
 
 impl Queue {
     /// By how much the available messages exceed the limits.
@@ -71,18 +51,24 @@ impl Queue {
             && !self.meta.rejects_overflow()
     }
 
+    /// The messages that wait for their producer's date or delay. No consumer can free their room.
+    pub(crate) fn awaiting_dates(&self) -> Volume {
+        let (all, snoozed) = (self.scheduled, self.urgency.snoozed);
+        Volume { count: all.count - snoozed.count, bytes: all.bytes - snoozed.bytes }
+    }
+
     /// Whether consumers can free no room: they hold nothing, and get nothing before some date or backoff.
     pub(crate) fn is_stalled(&self) -> bool {
         let ready = self.groups.as_ref().map_or(self.available, |it| it.ready_count());
         let awaits_copies = self.meta.copy_delay_millis() > 0
-            && self.delayed > self.scheduled.count + self.urgency.outgoing;
+            && self.delayed > self.awaiting_dates().count + self.urgency.outgoing;
         ready + self.leased == 0 && !awaits_copies
     }
 
     /// The size limit that is reached even without the scheduled messages, if any.
     pub(crate) fn reached_size_limit(&self) -> Option<PoolUse> {
-        let (count, bytes) =
-            (self.len() - self.scheduled.count, self.held_bytes - self.scheduled.bytes);
+        let ignored = self.awaiting_dates();
+        let (count, bytes) = (self.len() - ignored.count, self.held_bytes - ignored.bytes);
         let count =
             self.retention.max_messages.map(|max| PoolUse::new(Pool::QueueMessages, count, max));
         let bytes = self.retention.max_bytes.map(|max| PoolUse::new(Pool::QueueBytes, bytes, max));

@@ -190,6 +190,7 @@ impl Messages {
             || self.causes.find(slot).is_some()
             || self.pending.find(slot).is_some()
             || self.jobs.find(slot).is_some()
+            || self.tenancies.find(slot).is_some()
     }
 
     /// The bytes of state that a queued message's [`Extension`] accounts for.
@@ -203,7 +204,7 @@ impl Messages {
                     + owed_to.len() as u64 * weight::PENDING_COPY_BYTES
             }
             Pending::DeadLetter(cause, _) => cause_bytes(cause),
-            Pending::Delay(_) => weight::DROPPED_DELAY_BYTES,
+            Pending::Delay(_) | Pending::Snooze => weight::DROPPED_DELAY_BYTES,
         };
         self.copy_of(slot).map_or(0, |_| weight::COPY_EXTRA_BYTES)
             + self.urgency(slot).map_or(0, |_| weight::URGENCY_BYTES)
@@ -211,6 +212,7 @@ impl Messages {
             + self.failure_cause(slot).map_or(0, cause_bytes)
             + self.pending(slot).map_or(0, pending_bytes)
             + self.job(slot).map_or(0, Job::state_bytes)
+            + self.tenant(slot).map_or(0, |it| weight::TENANCY_BYTES + it.len() as u64)
     }
 
     /// The extension of a message that is not gone, if it has one.
@@ -220,11 +222,13 @@ impl Messages {
         let cause = self.causes.get_at_version(at, slot).cloned().flatten();
         let pending = self.pending.get_at_version(at, slot).cloned().flatten();
         let job = self.jobs.get_at_version(at, slot).cloned().flatten();
+        let tenancy = self.tenancies.get_at_version(at, slot).cloned().flatten();
         if sharing.is_none()
             && urgency.is_none()
             && cause.is_none()
             && pending.is_none()
             && job.is_none()
+            && tenancy.is_none()
         {
             return None;
         }
@@ -237,6 +241,7 @@ impl Messages {
             cause,
             pending,
             job,
+            tenancy,
         };
         (extension != Extension::default()).then_some(extension)
     }

@@ -37,6 +37,7 @@ impl Messages {
         self.causes.freeze();
         self.pending.freeze();
         self.jobs.freeze();
+        self.tenancies.freeze();
         self.copies_of_entry.freeze();
     }
 
@@ -55,6 +56,7 @@ impl Messages {
             & self.causes.unfreeze_incrementally(budget)
             & self.pending.unfreeze_incrementally(budget)
             & self.jobs.unfreeze_incrementally(budget)
+            & self.tenancies.unfreeze_incrementally(budget)
             & self.copies_of_entry.unfreeze_incrementally(budget)
     }
 
@@ -94,7 +96,8 @@ impl Messages {
             || self.urgencies.has_chunk_at(at, chunk)
             || self.causes.has_chunk_at(at, chunk)
             || self.pending.has_chunk_at(at, chunk)
-            || self.jobs.has_chunk_at(at, chunk);
+            || self.jobs.has_chunk_at(at, chunk)
+            || self.tenancies.has_chunk_at(at, chunk);
         let mut entry_number = known[first].entry;
         let mut entry = self.entry_at(at, entry_number);
         numbers.zip(first..CHUNK_LEN).map(

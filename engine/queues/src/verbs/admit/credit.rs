@@ -41,11 +41,13 @@ impl State {
             let options = &put.sending.options;
             let urgency = u64::from(options.priority > 0 || options.ttl_millis.is_some())
                 * weight::URGENCY_BYTES;
+            let tenant = self.tenant_of_new(&put.sending.sent);
+            let tenancy = tenant.map_or(0, |it| weight::TENANCY_BYTES + it.len() as u64);
             let mut add = |queue: Option<QueueId>, bytes: u64| {
                 let is_job =
                     options.track || queue.is_some_and(|it| self.queues[it].meta.tracks_all());
                 let job = u64::from(is_job) * weight::JOB_BYTES;
-                *growth.entry(queue).or_default() += (bytes + urgency + job).cast_signed()
+                *growth.entry(queue).or_default() += (bytes + urgency + tenancy + job).cast_signed()
             };
             if let Some(route) = route {
                 route

@@ -69,9 +69,9 @@ impl QueueModel {
         let is_too_old = max_age.is_some_and(|max| birth.after_millis(max) <= now);
         let is_from_first =
             new == HoldState::Nobody && (message.counted_deliveries() <= 1 || message.is_excused);
-        if matches!(message.holder, HoldState::Delay { .. }) && !message.is_backing_off
-            || is_from_first && is_too_old
-        {
+        let restarts = matches!(message.holder, HoldState::Delay { .. }) && !message.is_backing_off
+            || is_from_first && is_too_old;
+        if restarts && !message.is_snoozed {
             message.age_from = now;
         }
         if new == HoldState::Nobody {

@@ -32,6 +32,7 @@ impl QueueModel {
             let queue = &self.queues[*number];
             self.audit_messages(queue, ask)?;
             self.audit_jobs(&queue.name, ask)?;
+            self.audit_tenants(&queue.name, false, ask)?;
             let buffer = self.rooms.get(number).map(|it| &self.queues[*it]);
             audit_flow(Target::Queue(queue.name.clone()), queue, buffer, ask)?;
         }

@@ -94,12 +94,22 @@ impl QueueModel {
     ) -> Result<(), Refusal> {
         let changed = match (action, self.numbers.get(name).map(|it| &self.queues[*it])) {
             (Action::StartRedrive { .. }, Some(queue)) => queue.created_in.max(queue.redriven_in),
-            (Action::Delete | Action::Create(_) | Action::Update(_), Some(queue)) => {
-                queue.created_in
-            }
-            (Action::Create(_) | Action::Update(_) | Action::StartRedrive { .. }, None) => {
-                self.calls.deletions.get(&bucket(name)).copied().unwrap_or_default()
-            }
+            (
+                Action::Delete
+                | Action::Create(_)
+                | Action::Update(_)
+                | Action::LimitTenant(..)
+                | Action::EndSnooze(_),
+                Some(queue),
+            ) => queue.created_in,
+            (
+                Action::Create(_)
+                | Action::Update(_)
+                | Action::StartRedrive { .. }
+                | Action::LimitTenant(..)
+                | Action::EndSnooze(_),
+                None,
+            ) => self.calls.deletions.get(&bucket(name)).copied().unwrap_or_default(),
             _ => return Ok(()),
         };
         if changed.max(self.calls.since) > as_of { Err(Refusal::Changed) } else { Ok(()) }

@@ -119,6 +119,9 @@ impl QueueModel {
 
     fn send(&mut self, context: CommandContext, messages: &[Message], ids: IdRetention) -> Reply {
         let plain = SendOptions::default();
+        if let Err(refusal) = messages.iter().try_for_each(|it| self.check_tenant(it, false)) {
+            return Outcome::Refused(refusal).to_reply();
+        }
         if let Err(full) = messages
             .iter()
             .try_for_each(|it| self.admit_message(it, &plain, ids, &Credit::default()))
@@ -176,6 +179,7 @@ impl QueueModel {
         }
         let at = room.unwrap_or(queue);
         let mut new = QueuedMessage::new(name, receipt, len, options);
+        new.tenant = self.tenant_of_new(message);
         if options.track || self.tracks_all(queue) {
             let is_of_sqs = message.headers.iter().any(|it| it.0 == SQS_DEDUPLICATION_HEADER);
             let (key, task) = (options.key.as_ref(), message.task().filter(|_| !is_of_sqs));
@@ -258,9 +262,16 @@ impl QueueModel {
         let bytes_target = self.delivery_bytes_target();
         let Some(queue) = self.numbers.get(name).copied() else { return Default::default() };
         self.queues[queue].touch_as_receiver(self.now);
-        let (mut handouts, mut bytes) = (Vec::new(), 0);
-        let alive = self.queues[queue].deliverable().take_while(|it| !self.has_expired(it));
-        for message in alive.take(max as usize) {
+        let is_full = self.is_crowded(queue) || self.check_state_size_limit().is_err();
+        // With tenants, each delivery decides the next.
+        let has_tenants = !self.queues[queue].tenants.counts.is_empty();
+        let planned = self.queues[queue].deliverable().take(max as usize);
+        let planned =
+            Vec::from_iter(planned.map(|it| (!has_tenants).then_some(it.receipt.position)));
+        let (mut handouts, mut bytes, mut lease) = (Vec::new(), 0, None);
+        for position in planned {
+            let next = self.next_within_limits(queue, position);
+            let Some(message) = next.filter(|it| !self.has_expired(it)) else { break };
             let QueuedMessage { receipt: Receipt { position, stamp, .. }, len, attempts, .. } =
                 *message;
             bytes += len as usize;
@@ -270,34 +281,40 @@ impl QueueModel {
             let delivered = Delivered { position, len, attempt: attempts + 1 };
             let first_delivered = message.first_delivered.unwrap_or(self.now);
             handouts.push(DeliveryInfo { delivered, stamp, first_delivered });
+            let tenant = message.tenant.clone();
+            self.begin_attempt(queue, position, is_full);
+            if let ReceiveMode::Lease { millis } = mode {
+                let (token, until) = *lease.get_or_insert_with(|| self.next_lease(millis));
+                self.lease(queue, delivered, notes_time.then_some(first_delivered));
+                self.set_holder(queue, position, HoldState::Receiver { token, until });
+            } else if !self.end_attempt(queue, position, Some(Settlement::Acknowledge), None) {
+                self.remove(queue, position, RemovalCause::Acknowledged);
+            }
+            if has_tenants {
+                self.end_turn(queue, tenant.as_deref());
+            }
+            self.charge_queue(queue);
         }
-        let is_full = self.is_crowded(queue) || self.check_state_size_limit().is_err();
-        handouts.iter().for_each(|it| self.begin_attempt(queue, it.delivered.position, is_full));
         let returned = &mut self.queues[queue].returned;
         *returned = returned.saturating_sub(handouts.len() as u64);
-        let (ReceiveMode::Lease { millis }, false) = (mode, handouts.is_empty()) else {
-            for position in handouts.iter().map(|it| it.delivered.position) {
-                if !self.end_attempt(queue, position, Some(Settlement::Acknowledge), None) {
-                    self.remove(queue, position, RemovalCause::Acknowledged);
-                }
-            }
-            return (LeaseToken::ZERO, Hlc::ZERO, handouts);
-        };
+        let (token, until) = lease.unwrap_or_default();
+        (token, until, handouts)
+    }
+
+    fn next_lease(&mut self, millis: u64) -> (LeaseToken, Hlc) {
         let floor = if self.has_safe_defaults() { self.now.millis() } else { 0 };
         self.token_last = LeaseToken(floor.max(self.token_last.0 + 1));
-        let (token, until) = (self.token_last, self.now.after_millis(millis));
-        for DeliveryInfo { delivered, first_delivered, .. } in &handouts {
-            let level_supports_idempotent_calls = self.level_supports_idempotent_calls();
-            let message = self.message_mut(queue, delivered.position);
-            (message.previous, message.is_seen) =
-                (message.lapsed.filter(|_| level_supports_idempotent_calls), false);
-            (message.attempts, message.is_excused) = (delivered.attempt, false);
-            if notes_time {
-                message.first_delivered = Some(*first_delivered);
-            }
-            self.set_holder(queue, delivered.position, HoldState::Receiver { token, until });
-        }
-        (token, until, handouts)
+        (self.token_last, self.now.after_millis(millis))
+    }
+
+    /// Counts a delivery under a lease.
+    fn lease(&mut self, queue: QueueNumber, delivered: Delivered, first_delivered: Option<Hlc>) {
+        let level_supports_idempotent_calls = self.level_supports_idempotent_calls();
+        let message = self.message_mut(queue, delivered.position);
+        (message.previous, message.is_seen) =
+            (message.lapsed.filter(|_| level_supports_idempotent_calls), false);
+        (message.attempts, message.is_excused) = (delivered.attempt, false);
+        message.first_delivered = first_delivered.or(message.first_delivered);
     }
 
     /// Empties a queue and its reorder buffer, and forgets its deduplication keys. Returns the number of messages.

@@ -200,7 +200,7 @@ impl QueueModel {
             .holder
             .held_until()
             .filter(|due| keeps_delay && *due > self.now && message.holder != super::leaps::HIDDEN);
-        message.cause = failure.or(message.cause);
+        (message.cause, message.is_snoozed) = (failure.or(message.cause), false);
         self.keep(&queue.name.clone(), cause, message);
     }
 

@@ -94,6 +94,7 @@ impl QueueModel {
             let renewed = self.renewed_ttl(message).filter(|_| cause == Cause::TimeToLive);
             let is_held = cause == Cause::TimeToLive
                 && message.ttl.is_some_and(|(end, millis)| self.is_expiry_suspended(end, millis));
+            let held_back = self.message_held_by(queue, message).map(FailureCause::HeldBack);
             self.drops_left -= 1;
             if renewed.is_some() {
                 self.queues[queue].change_message(place, |message| message.ttl = renewed);
@@ -107,15 +108,20 @@ impl QueueModel {
                 }
                 EXPIRED_AT_DEADLINE.hit_if(at == self.now);
                 match (to, cause) {
-                    (Some(to), _) => self.dead_letter(queue, position, &to, FailureCause::Expired),
+                    (Some(to), _) => self.dead_letter(
+                        queue,
+                        position,
+                        &to,
+                        held_back.unwrap_or(FailureCause::Expired),
+                    ),
                     (None, Cause::Size) => {
                         self.drop_message(queue, position, DropCause::SizeLimit, None)
                     }
                     (None, Cause::Age) => {
-                        self.drop_message(queue, position, DropCause::MaxAge, None)
+                        self.drop_message(queue, position, DropCause::MaxAge, held_back)
                     }
                     (None, Cause::TimeToLive) => {
-                        self.drop_message(queue, position, DropCause::TimeToLive, None)
+                        self.drop_message(queue, position, DropCause::TimeToLive, held_back)
                     }
                 }
             }

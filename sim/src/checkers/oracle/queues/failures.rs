@@ -8,6 +8,10 @@ use engine::limits::REASON_BYTES_WHEN_FULL_MAX;
 use queues::{Failure, FailureCause, LeaseRef, Refusal, RemovalCause, Settled, Settlement};
 use std::sync::Arc;
 
+pub(super) fn is_expiry(cause: &FailureCause) -> bool {
+    matches!(cause, FailureCause::Expired | FailureCause::HeldBack(_))
+}
+
 impl QueueModel {
     /// Ends a delivery that has failed. Without a delay, the queue's back-off applies.
     pub(super) fn fail(
@@ -47,11 +51,9 @@ impl QueueModel {
         });
         let settings = &self.queues[queue].settings;
         match (cause.unwrap_or(FailureCause::LimitLowered), settings.expired_to.clone()) {
-            (FailureCause::Expired, Some(to)) => {
-                self.dead_letter(queue, position, &to, FailureCause::Expired)
-            }
+            (cause, Some(to)) if is_expiry(&cause) => self.dead_letter(queue, position, &to, cause),
             (cause, _)
-                if cause != FailureCause::Expired
+                if !is_expiry(&cause)
                     && (settings.retention.dead_letter.is_some() || !self.has_contract()) =>
             {
                 self.release(queue, position, 0, cause)
@@ -93,6 +95,7 @@ impl QueueModel {
             if let Err(refused) = self.lease_to_settle(queue, *held, how) {
                 return refused;
             }
+            self.note_settlement(queue, held.position);
             let reason: Option<Arc<str>> = (!reason.is_empty()).then(|| reason.as_str().into());
             match how {
                 _ if self.end_attempt(queue, held.position, Some(how), error.clone()) => {}

@@ -105,7 +105,10 @@ impl QueueModel {
         let mut was_cancelled = false;
         let is_job = self.change_job(queue, position, |job| {
             was_cancelled = job.cancelled_by.take().is_some();
-            if matches!(how, Some(Settlement::Return | Settlement::Defer { .. })) {
+            if matches!(
+                how,
+                Some(Settlement::Return | Settlement::Defer { .. } | Settlement::Snooze { .. })
+            ) {
                 job.attempts.pop();
             } else if let Some(last) = job.attempts.last_mut() {
                 (last.outcome, last.error) = (outcome, error);

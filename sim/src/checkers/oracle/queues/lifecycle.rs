@@ -14,13 +14,25 @@ use queues::{
 /// The minimum delay before an unused queue that still has messages is checked for expiry again.
 const EXPIRY_RECHECK_MILLIS_MIN: u64 = 1_000;
 
+pub(super) fn check_tenant_limits(it: &QueueSettings) -> Result<(), Refusal> {
+    let has_limits = it.tenant_concurrency.is_some() || it.tenant_rate.is_some();
+    if it.grouped && has_limits { Err(Refusal::TenantInGroups) } else { Ok(()) }
+}
+
 impl QueueModel {
-    /// The earliest time at which a redrive moves more messages or an unused queue expires.
+    /// The earliest time at which a redrive moves more messages, an unused queue expires or a hold ends.
     #[must_use]
     pub fn next_timer(&self) -> Option<Hlc> {
         self.queues
             .iter()
-            .flat_map(|queue| [queue.redrive_at, queue.ends_at, queue.abandon_at])
+            .flat_map(|queue| {
+                [
+                    queue.redrive_at,
+                    queue.ends_at,
+                    queue.abandon_at,
+                    queue.first_hold().map(|it| it.0),
+                ]
+            })
             .flatten()
             .min()
     }
@@ -34,6 +46,7 @@ impl QueueModel {
         if settings.grouped != before.grouped && !self.is_empty(queue) {
             return Err(Refusal::NotEmpty);
         }
+        check_tenant_limits(settings)?;
         if let Some(dead_letter) = &settings.retention.dead_letter
             && Some(dead_letter) != before.retention.dead_letter.as_ref()
         {
@@ -51,7 +64,8 @@ impl QueueModel {
         let inherits = keep_finished_millis(old).is_none();
         self.dropped.set_retention(&finished_name(name), keep_finished_millis(settings), inherits);
         self.queues[queue].set_retention(&settings.retention);
-        self.queues[queue].settings = settings.clone();
+        let old = core::mem::replace(&mut self.queues[queue].settings, settings.clone());
+        self.apply_new_limits(queue, &old);
         self.register_timer(queue);
         self.note_settings_changed(queue);
         Ok(Outcome::Done)

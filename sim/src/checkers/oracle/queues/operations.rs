@@ -6,6 +6,7 @@ use super::queue::{HoldState, QueueNumber, REORDER_PREFIX};
 use super::room::Credit;
 use super::{IdRetention, QueueModel};
 use crate::checkers::coverage::probes::{KEY_AT_DEADLINE, SETTLED_AT_DEADLINE, SETTLED_OVERDUE};
+use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, MessageId, Position};
 use engine::limits::usage::LimitReached;
 use engine::state_machine::CommandContext;
@@ -62,11 +63,22 @@ fn needs_level_11(Operation { action, options, .. }: &Operation) -> bool {
         |it: Option<DropCause>| matches!(it, Some(DropCause::Missed | DropCause::Cancelled));
     options.consent.is_some()
         || options.resets >> 7 != 0
-        || matches!(action, Action::ReceiveAs { .. } | Action::Note(..) | Action::Cancel(_))
+        || matches!(
+            action,
+            Action::ReceiveAs { .. }
+                | Action::Note(..)
+                | Action::Cancel(_)
+                | Action::LimitTenant(..)
+                | Action::EndSnooze(_)
+        )
         || matches!(action, Action::Send(all) if all.iter().any(|it| it.1.track))
         || matches!(action, Action::RestoreDropped { filter, .. } | Action::DiscardDropped(filter) if is_new(filter.cause))
-        || matches!(action, Action::Settle(all) if all.iter().any(|it| matches!(it.1, Settlement::Defer { .. })))
-        || matches!(action, Action::Create(it) | Action::Update(it) if it.overflow == Overflow::DropOldest || it.keep_finished_millis.is_some())
+        || matches!(action, Action::Settle(all) if all.iter().any(|it| matches!(it.1, Settlement::Defer { .. } | Settlement::Snooze { .. })))
+        || matches!(action, Action::Create(it) | Action::Update(it) if it.overflow == Overflow::DropOldest || it.non_default_settings_mask() >> 7 != 0)
+}
+
+pub(super) fn is_extension(how: Settlement) -> bool {
+    matches!(how, Settlement::Extend { .. } | Settlement::Hide { millis: 1.. })
 }
 
 fn is_receive(action: &Action) -> bool {
@@ -135,6 +147,7 @@ impl QueueModel {
                 all.iter().try_for_each(|(_, options)| self.check_grouping(queue.ok(), options))?;
                 all.iter()
                     .try_for_each(|(_, options)| self.check_deliverable(queue.ok(), options))?;
+                all.iter().try_for_each(|(message, _)| self.check_tenant(message, false))?;
                 all.iter().try_for_each(|(message, options)| {
                     self.admit_message(
                         message,
@@ -163,6 +176,14 @@ impl QueueModel {
                 queue.map_or(Settled::Gone, |it| self.add_note(it, *held, note)),
             ]),
             Action::Cancel(job) => self.cancel(name, job, as_of)?,
+            Action::LimitTenant(tenant, limits) => {
+                self.limit_tenant(queue?, tenant, *limits)?;
+                Outcome::Done
+            }
+            Action::EndSnooze(tenant) => {
+                self.set_snooze(queue?, tenant.as_deref(), Hlc::ZERO);
+                Outcome::Done
+            }
             Action::Settle(all) => {
                 let settle =
                     |&(held, how)| queue.map_or(Settled::Gone, |it| self.settle_one(it, held, how));
@@ -209,6 +230,7 @@ impl QueueModel {
             }
             Action::Create(_) if queue.is_ok() => return Err(Refusal::Exists.into()),
             Action::Create(settings) => {
+                super::lifecycle::check_tenant_limits(settings)?;
                 self.check_state_size_limit()?;
                 let queue = self.find_or_create(name);
                 self.update(queue, settings)?
@@ -380,8 +402,11 @@ impl QueueModel {
         let takes_any = !is_grouped && matches!(how, Settlement::Remove | Settlement::Hide { .. });
         let is_too_late =
             matches!(how, Settlement::Return | Settlement::Defer { .. }) && message.is_seen;
-        let extends = matches!(how, Settlement::Extend { .. } | Settlement::Hide { millis: 1.. });
-        let is_too_late = is_too_late || extends && self.is_cancelling(queue, held.position);
+        let may_not_extend = || {
+            self.is_cancelling(queue, held.position)
+                || self.exceeds_concurrency(queue, held.position, 0)
+        };
+        let is_too_late = is_too_late || is_extension(how) && may_not_extend();
         last.filter(|last| (takes_any || *last == held.token) && !is_too_late)
             .ok_or(Settled::Expired)
     }
@@ -397,6 +422,10 @@ impl QueueModel {
             Ok(token) => token,
             Err(refused) => return refused,
         };
+        self.note_settlement(queue, position);
+        if let Settlement::Snooze { delay_millis, holds_tenant: true } = how {
+            self.snooze_tenant(queue, position, self.now.after_millis(delay_millis));
+        }
         match how {
             _ if self.end_attempt(queue, position, Some(how), None) => {}
             Settlement::Acknowledge | Settlement::Remove => {
@@ -411,19 +440,23 @@ impl QueueModel {
             Settlement::Reject => {
                 self.release(queue, position, 0, FailureCause::Rejected { reason: None })
             }
-            Settlement::Return | Settlement::Defer { .. } => {
+            Settlement::Return | Settlement::Defer { .. } | Settlement::Snooze { .. } => {
+                let is_snooze = matches!(how, Settlement::Snooze { .. });
                 let place = self.sort_key(position);
                 self.queues[queue].change_message(place, |it| it.attempts -= 1);
                 let message = self.message_mut(queue, position);
                 message.excused -= u32::from(core::mem::take(&mut message.is_excused));
                 message.excused = message.excused.min(message.attempts - message.attempts_before);
                 message.first_delivered = message.first_delivered.filter(|_| message.attempts > 0);
-                message.lapsed = message.previous.take();
+                message.lapsed = message.previous.take().filter(|_| !is_snooze);
                 message.is_seen = message.lapsed.is_some();
-                if let Settlement::Defer { delay_millis } = how {
+                if let Settlement::Defer { delay_millis }
+                | Settlement::Snooze { delay_millis, .. } = how
+                {
                     message.is_backing_off = false;
                     let until = self.now.after_millis(delay_millis);
                     self.set_holder(queue, position, HoldState::Delay { until });
+                    self.queues[queue].change_message(place, |it| it.is_snoozed = is_snooze);
                 } else {
                     self.set_holder(queue, position, HoldState::Nobody);
                     self.note_return(queue, position);

@@ -111,6 +111,7 @@ fn queue_bytes(queue: &Queue) -> u64 {
         + labels_bytes(&queue.settings)
         + messages
         + queue.counts.extra_bytes
+        + queue.tenants.state_bytes()
 }
 
 fn capacity_without_reserve(max: u64) -> u64 {
@@ -276,6 +277,7 @@ impl QueueModel {
         let queues: u64 = self.queues_and_topics().map(|it| self.bytes_without_keys(*it)).sum();
         let records = keys.total_weight()
             + self.id_ranges.state_bytes
+            + self.debts.len() * weight::TENANT_DEBT_BYTES
             + (calls.total_weight() + receives.total_weight()) * weight::CALL_RECORD_BYTES;
         let used =
             queues + self.removed_id_count() * weight::DEDUP_ID_BYTES + records + sessions_bytes;

@@ -1,6 +1,8 @@
 //! One queue of the reference model: its messages in order, their leases and delays, and which of them a receive gets.
 
 use super::job::Job;
+use super::limits::Pace;
+use super::tenants::Tenants;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
 use engine::limits::usage::weight;
@@ -90,6 +92,9 @@ pub(super) struct QueuedMessage {
     /// The UTC time at which that delay ends, if a date has set it.
     pub(super) date: Option<Hlc>,
     pub(super) job: Option<Box<Job>>,
+    pub(super) tenant: Option<String>,
+    /// Whether its delay is a snooze.
+    pub(super) is_snoozed: bool,
 }
 
 impl QueuedMessage {
@@ -129,12 +134,14 @@ impl QueuedMessage {
             dropped_due: None,
             date: None,
             job: None,
+            tenant: None,
+            is_snoozed: false,
         }
     }
 
     /// Whether it waits for its producer's delay.
     pub(super) fn is_scheduled(&self) -> bool {
-        self.is_early() && !self.is_undated_copy
+        self.is_early() && !self.is_undated_copy && !self.is_snoozed
     }
 
     /// Whether it waits for that, or for its queue's copy delay.
@@ -168,8 +175,9 @@ impl QueuedMessage {
             + u64::from(self.due.is_some() || self.owed_count > 0)
                 * weight::PENDING_COPIES_OVERHEAD_BYTES
             + self.owed_count * weight::PENDING_COPY_BYTES
-            + u64::from(self.dropped_due.is_some()) * weight::DROPPED_DELAY_BYTES
+            + u64::from(self.dropped_due.is_some() || self.is_snoozed) * weight::DROPPED_DELAY_BYTES
             + self.job.as_ref().map_or(0, |it| it.bytes())
+            + self.tenant.as_ref().map_or(0, |it| weight::TENANCY_BYTES + it.len() as u64)
     }
 }
 
@@ -247,6 +255,8 @@ pub(super) struct Queue {
     /// When a receiver last used the queue, and when that is next checked against `abandon_after`.
     pub(super) received_at: Hlc,
     pub(super) abandon_at: Option<Hlc>,
+    pub(super) tenants: Tenants,
+    pub(super) pace: Pace,
 }
 
 impl Queue {
@@ -262,7 +272,7 @@ impl Queue {
         self.messages.values().filter(|message| message.holder == HoldState::Nobody)
     }
 
-    /// The messages that a receive without limits would get, in order.
+    /// The messages that a receive without limits or tenants would get, in order.
     pub(super) fn deliverable(&self) -> Box<dyn Iterator<Item = &QueuedMessage> + '_> {
         match self.settings {
             QueueSettings { paused: true, .. } => Box::new(core::iter::empty()),
@@ -306,7 +316,11 @@ impl Queue {
 
     /// Adds the message at `place` to the counts and to `expiring` if `change` is 1, or takes it out if that is -1.
     fn adjust_counts(&mut self, place: Position, change: i64) {
-        let (message, counts) = (&self.messages[&place], &mut self.counts);
+        let message = &self.messages[&place];
+        if let Some(tenant) = self.tenant_of(message) {
+            self.tenants.count(tenant, message.holder, change);
+        }
+        let counts = &mut self.counts;
         let add = |count: &mut u64, amount: u64| {
             *count = count.wrapping_add_signed(change * amount.cast_signed());
         };
@@ -362,7 +376,10 @@ impl Queue {
     /// Makes a message leased, delayed or available, and returns its previous state.
     pub(super) fn set_lease_state(&mut self, place: Position, holder: HoldState) -> HoldState {
         let (before, group) = (self.messages[&place].holder, self.messages[&place].group.clone());
-        self.change_message(place, |message| message.holder = holder);
+        self.change_message(place, |message| {
+            message.holder = holder;
+            message.is_snoozed &= holder != HoldState::Nobody;
+        });
         self.update_ready_groups(group);
         before
     }

@@ -103,10 +103,18 @@ impl QueueModel {
         }
     }
 
-    /// How many receivers could lease one message each from this queue now.
+    /// How many receivers could lease one message each from this queue now. With limits or tenants, whether one could.
     #[must_use]
     pub fn ready_count(&self, name: &str) -> u64 {
-        match self.queue(name).filter(|queue| !queue.settings.paused) {
+        match self.queue(name).filter(|queue| queue.is_open()) {
+            Some(queue) if queue.settings.concurrency.is_some() && queue.settings.grouped => {
+                queue.ready.len().min(1) as u64
+            }
+            Some(queue)
+                if queue.settings.concurrency.is_some() || !queue.tenants.counts.is_empty() =>
+            {
+                queue.next_in_turn().is_some().into()
+            }
             Some(queue) if queue.settings.grouped => queue.ready.len() as u64,
             Some(queue) => queue.counts.available,
             None => 0,

@@ -104,6 +104,9 @@ impl QueueModel {
         for (Put { message, options, .. }, route) in puts.iter().zip(routes) {
             let urgency = u64::from(options.priority > 0 || options.ttl_millis.is_some())
                 * weight::URGENCY_BYTES;
+            let tenancy =
+                self.tenant_of_new(message).map(|it| weight::TENANCY_BYTES + it.len() as u64);
+            let extras = urgency + tenancy.unwrap_or(0);
             let job = |queue: Option<QueueNumber>| {
                 u64::from(options.track || queue.is_some_and(|it| self.tracks_all(it)))
                     * weight::JOB_BYTES
@@ -111,12 +114,12 @@ impl QueueModel {
             let Some(route) = route else {
                 let queue = self.numbers.get(&message.to).copied();
                 *added.entry(queue).or_default() +=
-                    urgency + job(queue) + queue.map_or(weight::QUEUE_OVERHEAD_BYTES, plain);
+                    extras + job(queue) + queue.map_or(weight::QUEUE_OVERHEAD_BYTES, plain);
                 continue;
             };
             for &queue in route.copies.iter().map(|it| &it.1).chain(&route.retained) {
                 *added.entry(Some(queue)).or_default() +=
-                    urgency + job(Some(queue)) + plain(queue) + weight::COPY_EXTRA_BYTES;
+                    extras + job(Some(queue)) + plain(queue) + weight::COPY_EXTRA_BYTES;
             }
         }
         let reached = added.keys().flatten().filter(|it| !self.queues[**it].is_topic);

@@ -5,7 +5,7 @@
 use super::commands::{encoded_len, length_prefixed_len, varint_len};
 use super::job::Job;
 use super::journal::MessageChange;
-use super::operations::{Refused, options_len};
+use super::operations::{Refused, is_extension, options_len};
 use super::queue::{HoldState, QueueNumber, QueuedMessage, REORDER_PREFIX};
 use super::routing::{Route, subject_of};
 use super::{IdRetention, QueueModel, RememberedMessageId};
@@ -46,7 +46,7 @@ fn tail_len(Put { options, precondition, publish, .. }: &Put) -> u32 {
 }
 
 pub(super) fn needs_level_11(it: &Transaction) -> bool {
-    it.settle.iter().any(|it| matches!(it.2, Settlement::Defer { .. }))
+    it.settle.iter().any(|it| matches!(it.2, Settlement::Defer { .. } | Settlement::Snooze { .. }))
         || it.put.iter().any(|it| it.options.track)
         || !it.results.is_empty()
 }
@@ -94,8 +94,15 @@ impl QueueModel {
 
     /// Makes all checks, and counts the work towards the entry's. Returns the route of each publish.
     fn check_transaction(&mut self, it: &Transaction) -> Result<Vec<Option<Route>>, Refused> {
+        let mut resumed = 0;
         for (at, (queue, held, how)) in it.settle.iter().enumerate() {
-            let counts = |queue: &QueueNumber| self.lease_to_settle(*queue, *held, *how).is_ok();
+            let counts = |&queue: &QueueNumber| {
+                let (others, resumes) =
+                    (resumed, is_extension(*how) && !self.is_leased(queue, held.position));
+                resumed += u64::from(resumes);
+                self.lease_to_settle(queue, *held, *how).is_ok()
+                    && !(resumes && self.exceeds_concurrency(queue, held.position, others))
+            };
             let is_repeated = it.settle[..at].iter().any(|other| other.1.position == held.position);
             if is_repeated || !self.numbers.get(queue).is_some_and(counts) {
                 return Err(Refusal::LeaseLost { ordinal: at as u32 }.into());
@@ -103,10 +110,12 @@ impl QueueModel {
         }
         let (mut routes, mut work) = (Vec::new(), 0);
         for (ordinal, put) in (0..).zip(&it.put) {
-            let route = match &put.publish {
-                Some(choice) => self.check_publish(put, choice).map(Some),
-                None => self.check_send(put).map(|()| None),
-            };
+            let route = self.check_tenant(&put.message, put.publish.is_some()).and_then(|()| {
+                match &put.publish {
+                    Some(choice) => self.check_publish(put, choice).map(Some),
+                    None => self.check_send(put).map(|()| None),
+                }
+            });
             let route =
                 route.map_err(|refusal| Refused(Outcome::PutRefused { ordinal, refusal }))?;
             work += route.as_ref().map_or(0, |route| route.work);
@@ -271,7 +280,10 @@ impl QueueModel {
         let known =
             RememberedMessageId { receipt, queue: topic, is_waiting: false, is_in_window: true };
         self.ids.insert(name, known);
-        let original = QueuedMessage::new(name, receipt, encoded_len(message), options);
+        let original = QueuedMessage {
+            tenant: self.tenant_of_new(message),
+            ..QueuedMessage::new(name, receipt, encoded_len(message), options)
+        };
         let due = (options.delay_millis > 0).then(|| self.now.after_millis(options.delay_millis));
         let mut owed_by = Vec::new();
         // Copies are numbered in the order of their subscriptions.
