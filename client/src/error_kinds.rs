@@ -169,6 +169,7 @@ fn of_refusal(refusal: Refusal) -> ErrorKind {
         | Refusal::SeekToFuture
         | Refusal::DateTooFar
         | Refusal::AmbiguousPosition
+        | Refusal::InvalidTenant
         | Refusal::DuplicateOfInput => ErrorKind::InvalidArgument,
         Refusal::LeaseLost { .. } => ErrorKind::LeaseLost,
         Refusal::TooMuchWork { .. } => ErrorKind::TooLarge,
@@ -178,6 +179,7 @@ fn of_refusal(refusal: Refusal) -> ErrorKind {
         | Refusal::TooManySources { .. }
         | Refusal::TooManyFilters { .. }
         | Refusal::TooManySchedules { .. }
+        | Refusal::TooManyOverrides { .. }
         | Refusal::TooManyReplays { .. } => ErrorKind::QuotaExceeded,
         Refusal::Repeated { .. } => ErrorKind::ReplyLost,
         _ => ErrorKind::FailedPrecondition,

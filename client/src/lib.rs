@@ -113,10 +113,11 @@ pub use queues::{
     TopicSettings,
 };
 #[doc(hidden)]
-pub use queues::{CallId, DroppedPage, TASK_HEADER};
+pub use queues::{CallId, DroppedPage, TASK_HEADER, TenantPage};
 pub use queues::{
     DropCause, DroppedFilter, DroppedInfo, DroppedProgress, DroppedStatus, DroppedTotals, Overflow,
 };
+pub use queues::{HeldBack, HeldBy, Rate, TENANT_HEADER, TenantInfo, TenantLimits};
 pub use queues::{MessageDetails, QueueFlow, RemovalCause, TopicRouting};
 pub use queues::{SCHEDULE_HEADER, ScheduleInfo, ScheduleSettings, TICK_HEADER, TickError};
 pub use reader::Reader;

@@ -8,7 +8,7 @@ use engine::access::VerifiedSenders;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
 use engine::limits;
-use queues::{Invalid, LeaseRef, Message, Receipt, SUBJECT_HEADER, is_copy};
+use queues::{Invalid, LeaseRef, Message, Receipt, SUBJECT_HEADER, TENANT_HEADER, is_copy};
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -71,6 +71,14 @@ impl NewMessage {
     pub fn subject(mut self, subject: impl Into<String>) -> Self {
         self.headers.retain(|(name, _)| name != SUBJECT_HEADER);
         self.header(SUBJECT_HEADER, subject)
+    }
+
+    /// Sets the tenant, such as a customer's name: 1 to 128 bytes. A queue serves its tenants in turns, each within its
+    /// limits. A grouped queue has none.
+    #[must_use]
+    pub fn tenant(mut self, tenant: impl Into<String>) -> Self {
+        self.headers.retain(|(name, _)| name != TENANT_HEADER);
+        self.header(TENANT_HEADER, tenant)
     }
 
     /// Validates the message locally and converts it to the engine's type. The `sent_at` timestamp is filled in when

@@ -25,7 +25,7 @@ from ._errors import (
     UnavailableError,
     UnsupportedError,
 )
-from ._failures import Reject, Retry, SoftTimeLimitExceeded
+from ._failures import Reject, Retry, Snooze, SoftTimeLimitExceeded
 from ._native import Message, NewMessage, Receipt
 from ._tasks.app import App, Task, TaskOptions
 from ._tasks.call import TaskCall, current_call
@@ -39,6 +39,7 @@ from ._types import (
     DroppedStatus,
     Duration,
     Failure,
+    HeldBack,
     JobRecord,
     JobState,
     MessageDetails,
@@ -50,6 +51,8 @@ from ._types import (
     SendOptions,
     Settled,
     SubscribeOptions,
+    TenantInfo,
+    TenantLimits,
     TopicDescription,
     TopicInfo,
     TopicSettings,
@@ -79,6 +82,7 @@ __all__ = [
     "Error",
     "FailedPreconditionError",
     "Failure",
+    "HeldBack",
     "InvalidArgumentError",
     "InvalidReplyError",
     "IoError",
@@ -113,11 +117,14 @@ __all__ = [
     "SendOptions",
     "SentJob",
     "Settled",
+    "Snooze",
     "SoftTimeLimitExceeded",
     "SubscribeOptions",
     "Task",
     "TaskCall",
     "TaskOptions",
+    "TenantInfo",
+    "TenantLimits",
     "TooLargeError",
     "Topic",
     "TopicDescription",

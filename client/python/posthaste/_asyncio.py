@@ -31,6 +31,8 @@ from ._types import (
     SendOptions,
     Settled,
     SubscribeOptions,
+    TenantInfo,
+    TenantLimits,
     TopicDescription,
     TopicInfo,
     TopicSettings,
@@ -87,6 +89,10 @@ class AsyncQueue:
     async def nack(self, *messages: Message, delay: Duration = 0, reason: str = "") -> list[Settled]:
         """Requeues messages after `delay`, or else the queue's backoff. A dead letter keeps `reason`."""
         return await result_of((await self._queue()).nack(messages, delay, reason))
+
+    async def snooze(self, *messages: Message, delay: Duration, tenant: bool = False) -> list[Settled]:
+        """Requeues messages after `delay`, without counting their deliveries. See `Snooze` for `tenant`."""
+        return await result_of((await self._queue()).snooze(messages, delay, tenant))
 
     async def reject(self, *messages: Message, reason: str = "") -> list[Settled]:
         """Fails messages without a retry. They move to the dead-letter queue, or are dropped if there is none."""
@@ -162,6 +168,22 @@ class AsyncQueue:
 
     def schedule(self, name: str) -> "AsyncSchedule":
         return AsyncSchedule(self, name)
+
+    async def tenants(self) -> list[TenantInfo]:
+        """The tenants that have messages here, or limits of their own, ordered by name."""
+        return await result_of(_native.Tenants(await self._queue()).all())
+
+    async def tenant(self, name: str) -> TenantInfo:
+        """A tenant's backlog and own limits, and what holds it back."""
+        return await result_of(_native.Tenants(await self._queue()).describe(name))
+
+    async def limit_tenant(self, name: str, **limits: Unpack[TenantLimits]) -> TenantLimits:
+        """Changes the given limits of one tenant, and returns both. `None` removes one."""
+        return await result_of(_native.Tenants(await self._queue()).limit(name, limits))
+
+    async def wake(self, tenant: str | None = None) -> None:
+        """Ends the snooze of a tenant, or that of the whole queue. The snoozed messages keep their delays."""
+        await result_of(_native.Tenants(await self._queue()).wake(tenant))
 
     async def redrive(self, to: str | None = None, *, per_second: int | None = None) -> int:
         """Starts to move the available messages to `to`, or back to where they failed. Returns their number."""

@@ -32,6 +32,8 @@ from ._types import (
     SendOptions,
     Settled,
     SubscribeOptions,
+    TenantInfo,
+    TenantLimits,
     TopicDescription,
     TopicInfo,
     TopicSettings,
@@ -180,6 +182,10 @@ class Queue:
         """Requeues messages after `delay`, or else the queue's backoff. A dead letter keeps `reason`."""
         return block_on(self._queue().nack(messages, delay, reason))
 
+    def snooze(self, *messages: Message, delay: Duration, tenant: bool = False) -> list[Settled]:
+        """Requeues messages after `delay`, without counting their deliveries. See `Snooze` for `tenant`."""
+        return block_on(self._queue().snooze(messages, delay, tenant))
+
     def reject(self, *messages: Message, reason: str = "") -> list[Settled]:
         """Fails messages without a retry. They move to the dead-letter queue, or are dropped if there is none."""
         return block_on(self._queue().reject(messages, reason))
@@ -254,6 +260,22 @@ class Queue:
 
     def schedule(self, name: str) -> "Schedule":
         return Schedule(self, name)
+
+    def tenants(self) -> list[TenantInfo]:
+        """The tenants that have messages here, or limits of their own, ordered by name."""
+        return block_on(_native.Tenants(self._queue()).all())
+
+    def tenant(self, name: str) -> TenantInfo:
+        """A tenant's backlog and own limits, and what holds it back."""
+        return block_on(_native.Tenants(self._queue()).describe(name))
+
+    def limit_tenant(self, name: str, **limits: Unpack[TenantLimits]) -> TenantLimits:
+        """Changes the given limits of one tenant, and returns both. `None` removes one."""
+        return block_on(_native.Tenants(self._queue()).limit(name, limits))
+
+    def wake(self, tenant: str | None = None) -> None:
+        """Ends the snooze of a tenant, or that of the whole queue. The snoozed messages keep their delays."""
+        block_on(_native.Tenants(self._queue()).wake(tenant))
 
     def redrive(self, to: str | None = None, *, per_second: int | None = None) -> int:
         """Starts to move the available messages to `to`, or back to where they failed. Returns their number."""

@@ -3,6 +3,7 @@
 import os
 import traceback
 from collections.abc import Iterator
+from datetime import timedelta
 
 from . import _native
 from ._errors import InvalidArgumentError
@@ -35,6 +36,25 @@ class Retry(Exception):
         return self.reason or f"after {self.seconds:g}s"
 
 
+class Snooze(Exception):
+    """Raised by a handler to get its message again after a delay, without using up an attempt.
+
+    With `tenant`, all messages of its tenant wait as long; if it has none, those of its queue do.
+    """
+
+    __module__ = "posthaste"
+
+    def __init__(self, delay: Duration, tenant: bool = False) -> None:
+        super().__init__(delay, tenant)
+        # A delay that is computed from a date may have passed.
+        has_passed = isinstance(delay, int | float) and delay < 0 or isinstance(delay, timedelta) and delay.days < 0
+        self.seconds = 0 if has_passed else min(_native.seconds(delay), DELAY_SECONDS_MAX)
+        self.tenant = bool(tenant)
+
+    def __str__(self) -> str:
+        return f"for {self.seconds:g}s" + (", with its tenant" if self.tenant else "")
+
+
 class SoftTimeLimitExceeded(Exception):
     """Raised in a blocking task at its `soft_time_limit`."""
 
@@ -43,7 +63,7 @@ class SoftTimeLimitExceeded(Exception):
 
 def decisive(error: BaseException) -> BaseException:
     """The exception that decides a job's end, which may be within a group."""
-    return max(_leaves(error), key=lambda it: (isinstance(it, Reject), isinstance(it, Retry)))
+    return max(_leaves(error), key=lambda it: (isinstance(it, Reject), isinstance(it, Snooze), isinstance(it, Retry)))
 
 
 def reason_of(error: BaseException) -> str:

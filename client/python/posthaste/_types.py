@@ -41,6 +41,8 @@ class SendOptions(TypedDict, total=False):
     ttl: Duration | None
     track: bool
     """Makes the message a job, whose record can be read, awaited and cancelled."""
+    tenant: str | None
+    """Whose message it is. A queue serves its tenants in turns; a grouped queue has none."""
 
 
 class WorkOptions(TypedDict, total=False):
@@ -98,6 +100,36 @@ class QueueSettings(TopicSettings, total=False):
     overflow: Literal["reject", "drop-oldest"] | None
     keep_dropped: Duration | None
     keep_finished: Duration | None
+    concurrency: int | None
+    rate: str | None
+    """Such as "10/s", "100/h" or "10/s,burst=50"."""
+    tenant_concurrency: int | None
+    tenant_rate: str | None
+
+
+class TenantLimits(TypedDict, total=False):
+    """A tenant's own limits. Where it has none, those of its queue apply."""
+
+    concurrency: int | None
+    """0 pauses the tenant."""
+    rate: str | None
+
+
+class HeldBack(TypedDict):
+    by: Literal["snooze", "concurrency", "rate", "tenant_snooze", "tenant_concurrency", "tenant_rate", "tenant_pause"]
+    messages: int
+    until_millis: int | None
+    """The earliest time at which a snooze or a rate lets the last of them through."""
+
+
+class TenantInfo(TypedDict):
+    tenant: str
+    available: int
+    leased: int
+    delayed: int
+    concurrency: int | None
+    rate: str | None
+    held_back: HeldBack | None
 
 
 class QueueInfo(TypedDict):
@@ -164,6 +196,7 @@ class JobRecord(TypedDict):
     position: str
     key: str | None
     task: str | None
+    tenant: str | None
     headers: dict[str, str]
     body: bytes
     state: JobState
@@ -238,6 +271,7 @@ class ScheduleOptions(TypedDict, total=False):
     priority: int
     ttl: Duration | None
     """Counted from the tick."""
+    tenant: str | None
     track: bool
 
 
@@ -253,6 +287,7 @@ class ScheduleInfo(TypedDict):
     group: str | None
     priority: int
     ttl_ms: int | None
+    tenant: str | None
     track: bool
     paused: bool
     next_tick_millis: int | None

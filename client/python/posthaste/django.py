@@ -31,6 +31,7 @@ from django.utils.json import normalize_json
 from django.utils.module_loading import autodiscover_modules
 
 from ._blocking import Client
+from ._failures import Snooze, decisive
 from ._signatures import signature_of
 from ._tasks import codec
 from ._tasks.app import LOW_PRIORITY_SUFFIX, App, Task
@@ -150,7 +151,8 @@ class Backend(BaseTaskBackend):
                 try:
                     value = task.call(*_context_for(result), *args, **kwargs)
                 except BaseException as error:
-                    signals.task_finished.send_robust(type(self), task_result=_finished(result, None, error))
+                    if not isinstance(decisive(error), Snooze):
+                        signals.task_finished.send_robust(type(self), task_result=_finished(result, None, error))
                     raise
                 signals.task_finished.send_robust(type(self), task_result=_finished(result, value, None))
                 return value
@@ -161,7 +163,9 @@ class Backend(BaseTaskBackend):
                 try:
                     value = await task.acall(*_context_for(result), *args, **kwargs)
                 except BaseException as error:
-                    await signals.task_finished.asend_robust(type(self), task_result=_finished(result, None, error))
+                    if not isinstance(decisive(error), Snooze):
+                        failed = _finished(result, None, error)
+                        await signals.task_finished.asend_robust(type(self), task_result=failed)
                     raise
                 await signals.task_finished.asend_robust(type(self), task_result=_finished(result, value, None))
                 return value

@@ -10,6 +10,7 @@ except ModuleNotFoundError as error:
     error.add_note("to trace tasks, install the package `opentelemetry-api`")
     raise
 
+from ._failures import Snooze
 from ._native import VERSION
 from ._tasks.app import App
 from ._tasks.call import TaskCall
@@ -31,9 +32,12 @@ def instrument(app: App, *, tracer_provider: trace.TracerProvider | None = None)
             "messaging.posthaste.task": call.name,
         }
         name = f"{operation} {call.queue}"
+        snooze = None
         with tracer.start_as_current_span(name, kind=kind, attributes=attributes, start_time=start_time) as current:
             try:
                 yield
+            except Snooze as wish:
+                snooze = wish
             except BaseException as error:
                 module = type(error).__module__
                 current.set_attribute("error.type", f"{module}.{type(error).__qualname__}".removeprefix("builtins."))
@@ -42,6 +46,9 @@ def instrument(app: App, *, tracer_provider: trace.TracerProvider | None = None)
             finally:
                 if call.id:
                     current.set_attribute("messaging.message.id", call.id)
+        # Within the span, it would be recorded as an error.
+        if snooze:
+            raise snooze
 
     @app.around_send
     @contextmanager

@@ -1,11 +1,11 @@
 //! The frames between a worker and its pool processes, which run the same build. Each follows its length in 8 bytes.
 
 use crate::error::Error;
-use crate::message::NewMessage;
+use crate::message::{NewMessage, is_user_header};
 use bincode::config::standard;
 use bincode::{Decode, Encode};
 use client::tasks::{Call, Event, Finished, Outcome, Output};
-use posthaste::{GROUP_HEADER, MessageId, SUBJECT_HEADER, SendOptions, Target};
+use posthaste::{MessageId, SendOptions, Target};
 use pyo3::prelude::*;
 use pyo3::types::{IntoPyDict, PyDict};
 use std::time::Duration;
@@ -35,6 +35,8 @@ pub(crate) struct Request {
     topic: Option<String>,
     #[pyo3(get)]
     subject: Option<String>,
+    #[pyo3(get)]
+    tenant: Option<String>,
     headers: Vec<(String, String)>,
     #[pyo3(get)]
     body: Vec<u8>,
@@ -60,7 +62,8 @@ impl Request {
         let (topic, attempt) = (delivery.topic().map(Into::into), delivery.attempt);
         let mut message = delivery.message;
         let (id, subject) = (message.id.to_string(), message.subject().map(Into::into));
-        message.headers.retain(|(name, _)| name != GROUP_HEADER && name != SUBJECT_HEADER);
+        let tenant = message.tenant().map(Into::into);
+        message.headers.retain(|it| is_user_header(&it.0));
         let (headers, body, is_cancellation) = (message.headers, message.body, false);
         Self {
             number,
@@ -73,6 +76,7 @@ impl Request {
             attempt,
             topic,
             subject,
+            tenant,
             headers,
             body,
         }
@@ -188,12 +192,13 @@ pub(crate) fn read_report(process: usize, frame: &[u8]) -> Option<Vec<Event>> {
         Report::End(end) => end,
     };
     let End { number: call, reason, has_blocked, spoils_process, memory_bytes, .. } = report;
+    let delay = Duration::try_from_secs_f64(report.delay_seconds).ok()?;
     let outcome = match &*report.outcome {
         "succeeded" => Outcome::Succeeded,
         "failed" => Outcome::Failed(reason),
-        "postponed" => {
-            Outcome::Postponed(reason, Duration::try_from_secs_f64(report.delay_seconds).ok()?)
-        }
+        "postponed" => Outcome::Postponed(reason, delay),
+        "snoozed" => Outcome::Snoozed(delay, false),
+        "snoozed_tenant" => Outcome::Snoozed(delay, true),
         "rejected" => Outcome::Rejected(reason),
         "mismatched" => Outcome::Mismatched(reason),
         "interrupted" => Outcome::Interrupted,

@@ -18,6 +18,7 @@ mod queue;
 mod records;
 mod schedule;
 mod settings;
+mod tenants;
 mod topic;
 mod watchdog;
 mod worker;
@@ -36,6 +37,7 @@ mod _native {
         queue::Queue,
         records::TrackedJob,
         schedule::Schedule,
+        tenants::Tenants,
         topic::Topic,
         watchdog::exit_with_parent,
         worker::{Job, Worker},

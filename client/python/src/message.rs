@@ -8,7 +8,7 @@ use engine::limits::DELAY_MILLIS_MAX;
 use gateway::dropped_forms::with_drop;
 use posthaste::{
     Accepted, Delivery, DroppedMessage, GROUP_HEADER, Handle, MessageId, Position, Published,
-    QueueError, SUBJECT_HEADER, SendOptions, Stored,
+    QueueError, SUBJECT_HEADER, SendOptions, Stored, TENANT_HEADER,
 };
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
@@ -34,7 +34,7 @@ impl NewMessage {
     #[new]
     #[pyo3(signature = (
         body, *, headers = None, id = None, sender = None, subject = None, delay = None, at = None, group = None,
-        key = None, key_window = None, priority = 0, ttl = None, track = false,
+        key = None, key_window = None, priority = 0, ttl = None, track = false, tenant = None,
     ))]
     #[expect(clippy::too_many_arguments, reason = "keyword arguments")]
     fn new(
@@ -51,6 +51,7 @@ impl NewMessage {
         priority: i64,
         ttl: Option<Span>,
         track: bool,
+        tenant: Option<String>,
     ) -> PyResult<Self> {
         if key.is_none() && key_window.is_some() {
             return Err(Error::invalid("key_window needs a deduplication key; add key=").into());
@@ -80,6 +81,7 @@ impl NewMessage {
         options.key =
             key.map(|key| (key, key_window.map_or(KEY_WINDOW_MILLIS_DEFAULT, Span::millis)));
         options.ttl_millis = ttl.map(Span::millis);
+        let message = tenant.into_iter().fold(message, posthaste::NewMessage::tenant);
         Ok(Self(subject.into_iter().fold(message, posthaste::NewMessage::subject), options))
     }
 }
@@ -103,6 +105,11 @@ pub(crate) fn parse_id(id: &Bound<'_, PyAny>) -> PyResult<MessageId> {
         |_| format!("the message id {id:?} is not a UUID; to deduplicate by any string, use key=");
     let uuid = Uuid::try_parse(id.str()?.to_str()?).map_err(invalid).map_err(Error::invalid)?;
     Ok(MessageId(uuid.into_bytes()))
+}
+
+/// The others are attributes of a message.
+pub(crate) fn is_user_header(name: &str) -> bool {
+    ![GROUP_HEADER, SUBJECT_HEADER, TENANT_HEADER].contains(&name)
 }
 
 pub(crate) fn parse_headers(headers: &Bound<'_, PyMapping>) -> PyResult<Vec<(String, String)>> {
@@ -259,8 +266,7 @@ impl Message {
 
     #[getter]
     fn headers<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
-        let headers = self.content().headers.iter();
-        headers.filter(|(name, _)| name != GROUP_HEADER && name != SUBJECT_HEADER).into_py_dict(py)
+        self.content().headers.iter().filter(|it| is_user_header(&it.0)).into_py_dict(py)
     }
 
     #[getter]
@@ -271,6 +277,11 @@ impl Message {
     #[getter]
     fn group(&self) -> Option<&str> {
         self.content().group()
+    }
+
+    #[getter]
+    fn tenant(&self) -> Option<&str> {
+        self.content().tenant()
     }
 
     #[getter]

@@ -99,6 +99,16 @@ impl Queue {
         self.settle(&messages, Settlement::Release { delay_millis: delay.millis() }, reason)
     }
 
+    fn snooze(
+        &self,
+        messages: Vec<PyRef<'_, Message>>,
+        delay: Span,
+        holds_tenant: bool,
+    ) -> Result<Call, Error> {
+        let snooze = Settlement::Snooze { delay_millis: delay.millis().max(1), holds_tenant };
+        self.settle(&messages, snooze, String::new())
+    }
+
     fn reject(&self, messages: Vec<PyRef<'_, Message>>, reason: String) -> Result<Call, Error> {
         self.settle(&messages, Settlement::Reject, reason)
     }
@@ -266,7 +276,7 @@ impl Queue {
             // The worker would acknowledge the message when its handler returns.
             if message.job.is_some() && settlement != Settlement::Acknowledge {
                 return Err(Error::invalid(
-                    "a worker manages the lease of this message; to requeue it, raise an exception in the handler, and to reject it, raise posthaste.Reject",
+                    "a worker manages the lease of this message; to requeue it, raise an exception in the handler, and to reject or snooze it, raise posthaste.Reject or posthaste.Snooze",
                 ));
             }
             deliveries.push((message.handle()?, settlement));

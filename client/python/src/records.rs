@@ -3,12 +3,12 @@
 use crate::call::{Call, Output};
 use crate::convert::{Json, Span, in_range};
 use crate::error::Error;
-use crate::message::parse_id;
+use crate::message::{is_user_header, parse_id};
 use crate::queue::Queue;
 use client::Withdrawal;
 use gateway::job_forms::{describe_state, parse_state, with_record};
 use gateway::topic_forms::parse_position;
-use posthaste::{ErrorKind, GROUP_HEADER, JobRecord, JobRef, Refusal, SUBJECT_HEADER};
+use posthaste::{ErrorKind, JobRecord, JobRef, Refusal};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList};
 use serde_json::{Value, json};
@@ -95,12 +95,11 @@ struct Records(Arc<str>, Vec<JobRecord>);
 impl Output for Records {
     fn into_python(self: Box<Self>, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let json = |it: &JobRecord| {
-            let headers = it.message.headers.iter().cloned();
-            let headers =
-                headers.filter(|(name, _)| name != GROUP_HEADER && name != SUBJECT_HEADER);
+            let headers = it.message.headers.iter().filter(|it| is_user_header(&it.0)).cloned();
             let own = json!({
                 "id": it.info.id.to_string(),
                 "queue": &*self.0,
+                "tenant": it.message.tenant(),
                 "position": it.info.receipt.position.to_string(),
                 "headers": Value::from_iter(headers),
                 "summary": describe_state(it),

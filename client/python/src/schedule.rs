@@ -23,7 +23,7 @@ impl Schedule {
         Self { queue, name }
     }
 
-    #[pyo3(signature = (cron, body, *, tz = "UTC", catch_up = None, headers = None, group = None, priority = 0, ttl = None, track = false))]
+    #[pyo3(signature = (cron, body, *, tz = "UTC", catch_up = None, headers = None, group = None, priority = 0, ttl = None, track = false, tenant = None))]
     #[expect(clippy::too_many_arguments, reason = "keyword arguments")]
     fn set(
         &self,
@@ -36,11 +36,13 @@ impl Schedule {
         priority: i64,
         ttl: Option<Span>,
         track: bool,
+        tenant: Option<String>,
     ) -> PyResult<Call> {
         let mut it = ScheduleSettings::new(cron).time_zone(tz).body(encode_body(body)?);
         it.catch_up_millis = catch_up.map_or(it.catch_up_millis, Span::millis);
         it.headers = headers.map(parse_headers).transpose()?.unwrap_or_default();
         (it.group, it.ttl_millis, it.track) = (group, ttl.map(Span::millis), track);
+        it.tenant = tenant;
         it.priority = in_range("priority", priority, 0, 255)?;
         Ok(self.call(async |schedule| Ok(schedule.set(it).await?))?)
     }

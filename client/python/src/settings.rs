@@ -1,9 +1,9 @@
-//! Settings of queues and topics as keyword arguments, by the table that all interfaces share.
+//! Settings of queues, topics and tenants as keyword arguments, by the table that all interfaces share.
 
 use crate::convert::Span;
 use crate::error::Error;
 use gateway::setting_table::{Setting, SettingField, SettingTable};
-use posthaste::{QueueSettings, TopicSettings};
+use posthaste::{QueueSettings, TenantLimits, TopicSettings};
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString, PyTuple};
@@ -16,14 +16,16 @@ const UNREACHABLE_DELIVERY_LIMIT: u32 = 1_000_000_000;
 type Tags = BTreeMap<String, String>;
 
 pub(crate) trait Settings: SettingTable + Clone {
-    fn tags(&mut self) -> &mut Tags;
+    fn tags(&mut self) -> Option<&mut Tags> {
+        None
+    }
 
     /// Adds the settings that the given ones require.
     fn complete(&mut self) {}
 
     /// The keyword arguments that would set these settings.
     fn into_keywords(mut self) -> Value {
-        let mut keywords = json!({"tags": self.tags()});
+        let mut keywords = Value::from_iter(self.tags().map(|it| ("tags", json!(it))));
         for setting in Self::SETTINGS {
             keywords[setting.name] = match (setting.field)(&mut self) {
                 SettingField::Flag(it) => json!(it),
@@ -43,16 +45,18 @@ impl Settings for QueueSettings {
         }
     }
 
-    fn tags(&mut self) -> &mut Tags {
-        &mut self.tags
+    fn tags(&mut self) -> Option<&mut Tags> {
+        Some(&mut self.tags)
     }
 }
 
 impl Settings for TopicSettings {
-    fn tags(&mut self) -> &mut Tags {
-        &mut self.tags
+    fn tags(&mut self) -> Option<&mut Tags> {
+        Some(&mut self.tags)
     }
 }
+
+impl Settings for TenantLimits {}
 
 /// Validated changes of some settings.
 pub(crate) struct Changes<S: 'static> {
@@ -66,14 +70,15 @@ impl<S: Settings> Changes<S> {
         let (mut changes, mut scratch) = (Self { values: Vec::new(), tags: None }, S::default());
         for (name, value) in keywords {
             let name: String = name.extract()?;
-            if name == "tags" {
+            if name == "tags" && scratch.tags().is_some() {
                 changes.tags = Some(value.extract::<Option<Tags>>()?.unwrap_or_default());
                 continue;
             }
             let Some(setting) = S::SETTINGS.iter().find(|it| it.name == name) else {
-                let known = Vec::from_iter(S::SETTINGS.iter().map(|it| it.name)).join(", ");
+                let names = S::SETTINGS.iter().map(|it| it.name);
+                let known = Vec::from_iter(names.chain(scratch.tags().map(|_| "tags"))).join(", ");
                 return Err(PyTypeError::new_err(format!(
-                    "unknown setting `{name}`; use {known} or tags"
+                    "unknown setting `{name}`; use one of {known}"
                 )));
             };
             let field = (setting.field)(&mut scratch);
@@ -96,8 +101,8 @@ impl<S: Settings> Changes<S> {
                 None => field.reset(),
             }
         }
-        if let Some(tags) = &self.tags {
-            settings.tags().clone_from(tags);
+        if let Some((old, new)) = settings.tags().zip(self.tags.as_ref()) {
+            old.clone_from(new);
         }
         settings.complete();
     }
@@ -140,8 +145,9 @@ fn to_text(field: &SettingField<'_>, value: &Bound<'_, PyAny>) -> PyResult<Strin
         SettingField::Duration(_) | SettingField::Delay(_) | SettingField::Backoff(_) => {
             format!("{}ms", value.extract::<Span>()?.millis())
         }
-        SettingField::Size(_) | SettingField::Count(_) | SettingField::SmallCount(_) => {
-            value.to_string()
-        }
+        SettingField::Size(_)
+        | SettingField::Count(_)
+        | SettingField::SmallCount(_)
+        | SettingField::Rate(_) => value.to_string(),
     })
 }

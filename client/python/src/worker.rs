@@ -46,6 +46,10 @@ impl Job {
         self.finish(JobEnd::RetryAfter(delay.0, reason))
     }
 
+    fn snooze(&self, delay: Span, tenant: bool) -> Result<(), Error> {
+        self.finish(if tenant { JobEnd::SnoozeTenant(delay.0) } else { JobEnd::Snooze(delay.0) })
+    }
+
     /// Sets `Message.cancelled`.
     fn cancel(&self) {
         self.state.is_cancelled.store(true, Ordering::Relaxed);

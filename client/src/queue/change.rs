@@ -180,6 +180,7 @@ impl Queue {
             return Err(self.refusal_error(Refusal::HoldsMessages { at: Default::default() }));
         }
         if let Action::Create(new) | Action::Update(new) = action {
+            new.check_delivery_limits()?;
             let bytes =
                 new.attributes.iter().chain(&new.tags).map(|(name, it)| name.len() + it.len());
             let what = "bytes of a queue's attributes and tags";

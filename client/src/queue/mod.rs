@@ -15,6 +15,7 @@ mod records;
 mod schedule;
 mod send;
 mod settle;
+mod tenants;
 
 pub use crate::error::QueueError;
 pub use dropped::{DroppedList, DroppedMessage};

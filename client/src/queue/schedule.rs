@@ -61,7 +61,7 @@ impl Schedule {
     async fn perform(&self, action: ScheduleAction) -> Result<(), QueueError> {
         // An older leader would blame a header.
         if let ScheduleAction::Create(it) | ScheduleAction::Set(it) = &action
-            && it.track
+            && it.needs_level_11()
             && !self.queue.supports_jobs().await?
         {
             return Err(QueueError::TooOld);

@@ -1,5 +1,6 @@
 //! Sends. Messages without options use the compact encoding.
 
+use super::tenants::check_tenant;
 use super::{Queue, QueueError, REPLY_ITEMS_PER_MESSAGE, check_bounds, outcome_of};
 use crate::api::Client;
 use crate::error::{client_closed_error, invalid, unexpected};
@@ -168,6 +169,7 @@ impl Client {
         new.to.extend(to.chars().next());
         let mut message = Message { headers, ..self.prepare_message(new)? };
         to.clone_into(&mut message.to);
+        message.tenant().map_or(Ok(()), check_tenant)?;
         options.group.iter().for_each(|group| message.set_group(group));
         check_bounds(
             "headers of a message",

@@ -38,6 +38,16 @@ pub enum WorkEvent {
         /// The handler's reason.
         reason: String,
     },
+    /// A job has snoozed its message, which comes again with the same attempt.
+    #[non_exhaustive]
+    Snoozed {
+        /// The message's id.
+        id: MessageId,
+        /// The number of the delivery, from 1.
+        attempt: u32,
+        /// The delay that the job has asked for.
+        delay: Duration,
+    },
     /// A lease was lost before its job was acknowledged. The handler no longer runs.
     #[non_exhaustive]
     LeaseLost {
@@ -89,6 +99,9 @@ impl fmt::Display for WorkEvent {
             }
             Self::Rejected { id, attempt, reason } => {
                 write!(f, "message {id}, attempt {attempt}, is rejected: {reason}")
+            }
+            Self::Snoozed { id, attempt, delay } => {
+                write!(f, "message {id}, attempt {attempt}, is snoozed for {delay:?}")
             }
             Self::LeaseLost { id, attempt } => write!(
                 f,

@@ -129,6 +129,7 @@ impl<'a> Intake<'a> {
                         && self.options.ends_when_empty
                         && !self.unanswered.may_hold_leases()
                         && !self.throttle.has_deferred_messages()
+                        && !self.queue.will_deliver().await.unwrap_or_else(|it| is_transient(&it))
                     {
                         break;
                     }

@@ -90,6 +90,19 @@ impl Job {
         self.guard.settle_and_wait(Verdict::Return).await
     }
 
+    /// Like [`give_back`](Self::give_back), with a delay of up to 12 h: the next delivery has the same attempt.
+    pub async fn snooze(self, delay: Duration) -> Result<Settled, QueueError> {
+        let verdict = self.guard.report_snooze(delay, false);
+        self.guard.settle_and_wait(verdict).await
+    }
+
+    /// Like [`snooze`](Self::snooze), and holds back all messages of the job's tenant as long. If it has no tenant, that
+    /// is the whole queue.
+    pub async fn snooze_tenant(self, delay: Duration) -> Result<Settled, QueueError> {
+        let verdict = self.guard.report_snooze(delay, true);
+        self.guard.settle_and_wait(verdict).await
+    }
+
     /// Whether the lease is lost: the cluster has refused to extend it, or has not confirmed that in time.
     #[must_use]
     pub fn is_lost(&self) -> bool {
@@ -166,6 +179,11 @@ impl SettleGuard {
         self.submit(verdict, None);
     }
 
+    pub(super) fn snooze(mut self, delay: Duration, holds_tenant: bool) {
+        let verdict = self.report_snooze(delay, holds_tenant);
+        self.submit(verdict, None);
+    }
+
     pub(super) fn interrupt(mut self, reason: String) {
         self.report_failure(reason, None);
         self.submit(Verdict::Return, None);
@@ -218,6 +236,12 @@ impl SettleGuard {
         let Held { id, attempt, .. } = *self.held();
         self.options.report(&WorkEvent::Rejected { id, attempt, reason: reason.clone() });
         Verdict::Reject { reason }
+    }
+
+    fn report_snooze(&self, delay: Duration, holds_tenant: bool) -> Verdict {
+        let Held { id, attempt, .. } = *self.held();
+        self.options.report(&WorkEvent::Snoozed { id, attempt, delay });
+        Verdict::Snooze { delay, holds_tenant }
     }
 
     fn held(&self) -> &Held {

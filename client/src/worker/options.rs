@@ -114,14 +114,14 @@ impl WorkOptions {
         Self { name: name.into(), ..self }
     }
 
-    /// Ends the worker when it holds no message and none is available. It does not wait for delayed messages, such as
-    /// those that have just failed.
+    /// Ends the worker when it holds no message and none is available. It waits for those that a limit holds back,
+    /// but not for delayed ones, such as those that have just failed or were snoozed.
     pub fn until_empty(self) -> Self {
         Self { ends_when_empty: true, ..self }
     }
 
     /// Calls `observer` for each [`WorkEvent`], as for metrics. It must neither block nor panic. Events also go to
-    /// `tracing`: acknowledgements at the level debug, and all others as warnings.
+    /// `tracing`: acknowledgements at the level debug, snoozes at info, and all others as warnings.
     pub fn on_event(self, observer: impl Fn(&WorkEvent) + Send + Sync + 'static) -> Self {
         Self { observer: Some(Arc::new(observer)), ..self }
     }
@@ -160,6 +160,7 @@ impl WorkOptions {
     pub(super) fn report(&self, event: &WorkEvent) {
         match event {
             WorkEvent::Acknowledged { .. } => tracing::debug!(target: "client::worker", "{event}"),
+            WorkEvent::Snoozed { .. } => tracing::info!(target: "client::worker", "{event}"),
             WorkEvent::Failed { .. }
             | WorkEvent::Rejected { .. }
             | WorkEvent::LeaseLost { .. }

@@ -141,6 +141,10 @@ pub enum JobEnd {
     LeaseLost,
     /// Like `Failed`, with this delay in place of the back-off; see [`Job::nack_after`].
     RetryAfter(Duration, String),
+    /// The message comes again after this delay, and the delivery does not count; see [`Job::snooze`].
+    Snooze(Duration),
+    /// Like `Snooze`, for all messages of its tenant; see [`Job::snooze_tenant`].
+    SnoozeTenant(Duration),
     /// Like `Succeeded`, with a result for the job's record; see [`Queue::complete`].
     Completed(Vec<u8>),
     /// Like `Succeeded`, with the reason why the job's record lacks its result.
@@ -181,6 +185,8 @@ async fn run_job(
         _ if guard.lease().is_cancelled() => guard.abandon(),
         JobEnd::Failed(reason) => guard.fail(reason, None),
         JobEnd::RetryAfter(delay, reason) => guard.fail(reason, Some(delay)),
+        JobEnd::Snooze(delay) => guard.snooze(delay, false),
+        JobEnd::SnoozeTenant(delay) => guard.snooze(delay, true),
         JobEnd::Rejected(reason) => guard.reject(reason),
         JobEnd::LeaseLost => guard.abandon(),
         JobEnd::Interrupted(reason) => guard.interrupt(reason),

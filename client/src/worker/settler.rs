@@ -15,6 +15,7 @@ use crate::leases::{Lease, Leases};
 use crate::message::Handle;
 use crate::queue::{Queue, QueueError};
 use engine::ids::MessageId;
+use engine::limits::LEASE_MILLIS_MAX;
 use queues::{Settled, Settlement};
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,6 +59,11 @@ pub(super) enum Verdict {
     Expire,
     /// Like `Return`, with a delay.
     Defer(Duration),
+    /// Like `Defer`, at the job's own wish.
+    Snooze {
+        delay: Duration,
+        holds_tenant: bool,
+    },
 }
 
 /// A settlement that the cluster has not answered yet.
@@ -140,9 +146,10 @@ impl<'a> Settler<'a> {
             Verdict::Return => 1,
             Verdict::Expire => 2,
             Verdict::Defer(_) => 3,
-            Verdict::Nack { .. } => 4,
-            Verdict::Reject { .. } => 5,
-            Verdict::Complete(_) => 6,
+            Verdict::Snooze { .. } => 4,
+            Verdict::Nack { .. } => 5,
+            Verdict::Reject { .. } => 6,
+            Verdict::Complete(_) => 7,
         });
         for request in &*batch {
             drop(begin_progress_report(&request.held.lease, self.queue).await);
@@ -172,6 +179,11 @@ impl<'a> Settler<'a> {
             _ => None,
         }));
         let deferring = start(defer_all(queue, &deferrals, self.options)).await;
+        let mut snoozes = Vec::new();
+        for Request { held, verdict, .. } in &*batch {
+            let Verdict::Snooze { delay, holds_tenant } = *verdict else { continue };
+            snoozes.push(start(snooze(queue, held.lease.handle, delay, holds_tenant)).await);
+        }
         // Each nack has its own reason and delay, so it is a command of its own.
         let mut nacks = Vec::new();
         for Request { held, verdict, .. } in &*batch {
@@ -204,6 +216,9 @@ impl<'a> Settler<'a> {
             add(count, call.await);
         }
         add(deferrals.len(), deferring.await);
+        for call in snoozes {
+            results.push(call.await);
+        }
         for call in nacks {
             results.push(call.await);
         }
@@ -311,6 +326,23 @@ async fn defer_all(
             settle_all(queue, deferrals.iter().map(|it| it.0).collect(), Settlement::Return).await
         }
         answer => answer,
+    }
+}
+
+/// A cluster below feature level 11 can delay a message only by a nack.
+async fn snooze(
+    queue: &Queue,
+    handle: Handle,
+    delay: Duration,
+    holds_tenant: bool,
+) -> Result<Settled, QueueError> {
+    let delay_millis = millis(delay).clamp(1, LEASE_MILLIS_MAX);
+    match queue.settle(&[(handle, Settlement::Snooze { delay_millis, holds_tenant })]).await {
+        Err(QueueError::TooOld) => {
+            let reason = "it was snoozed, which counts as a failure below feature level 11";
+            nack(queue, handle, reason, Some(Duration::from_millis(delay_millis))).await
+        }
+        answer => Ok(answer?[0]),
     }
 }
 

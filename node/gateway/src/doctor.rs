@@ -4,6 +4,7 @@
 
 mod ambiguity;
 mod election;
+mod limits;
 mod losses;
 mod overdue;
 mod proven_losses;
@@ -13,6 +14,7 @@ mod unanswered;
 
 pub use ambiguity::ambiguity_findings;
 pub(crate) use election::no_leader_finding;
+pub use limits::limit_findings;
 pub use tasks::task_findings;
 pub(crate) use unanswered::no_answer_finding;
 pub use unanswered::query_failed_finding;

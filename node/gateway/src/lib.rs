@@ -65,6 +65,8 @@ pub mod setting_table;
 pub mod sns;
 #[doc(hidden)]
 pub mod sqs;
+#[doc(hidden)]
+pub mod tenant_forms;
 mod topic_cache;
 #[doc(hidden)]
 pub mod topic_forms;

@@ -68,6 +68,7 @@ pub fn schedule_json(it: &ScheduleInfo) -> Value {
         "priority": it.settings.priority,
         "ttl_ms": it.settings.ttl_millis,
         "track": it.settings.track,
+        "tenant": it.settings.tenant,
         "paused": it.paused,
         "next_tick_millis": it.next_tick.map(Hlc::millis),
         "last_tick_millis": it.last_tick.map(Hlc::millis),

@@ -1,8 +1,9 @@
-//! The settings of queues and topics, declared once for flags, HTTP, definitions files and the manual.
+//! The settings of queues, topics and tenants, declared once for flags, HTTP, definitions files and the manual.
 //!
 //! The engine checks their ranges. Tags and attributes are maps, which each interface reads in its own way.
 
-use client::{Backoff, Overflow, QueueSettings, TopicSettings};
+use crate::tenant_forms::{parse_rate, rate_text};
+use client::{Backoff, Overflow, QueueSettings, Rate, TenantLimits, TopicSettings};
 use engine::limits::LEASE_MILLIS_MAX;
 use serde_json::{Value, json};
 use server::quantities::{Size, Span};
@@ -30,9 +31,10 @@ pub enum SettingField<'a> {
     Queue(&'a mut Option<String>),
     Backoff(&'a mut Option<Backoff>),
     Overflow(&'a mut Overflow),
+    Rate(&'a mut Option<Rate>),
 }
 
-/// The settings of a queue or a topic.
+/// The settings of a queue, a topic or a tenant.
 pub trait SettingTable: Clone + Default + 'static {
     const SETTINGS: &[Setting<Self>];
 
@@ -90,6 +92,23 @@ impl SettingTable for QueueSettings {
         keep_dropped + "_ms": Duration(keep_dropped_millis),
         /// Track every message as a job, and keep its record for this long after it has completed; 0s keeps none
         keep_finished + "_ms": Duration(keep_finished_millis),
+        /// Lease at most this many messages at once, across all consumers
+        concurrency: SmallCount(concurrency),
+        /// Deliver at most this many messages in a time, like 500/s, 100/h or 10/s,burst=50
+        rate: Rate(rate),
+        /// Lease at most this many messages of each tenant at once; not in a grouped queue
+        tenant_concurrency: SmallCount(tenant_concurrency),
+        /// Deliver at most this many messages of each tenant in a time, like 10/s; not in a grouped queue
+        tenant_rate: Rate(tenant_rate),
+    };
+}
+
+impl SettingTable for TenantLimits {
+    const SETTINGS: &[Setting<Self>] = settings! {
+        /// Lease at most this many of its messages at once; 0 pauses the tenant
+        concurrency: SmallCount(concurrency),
+        /// Deliver at most this many of its messages in a time, like 10/s, 100/h or 10/s,burst=50
+        rate: Rate(rate),
     };
 }
 
@@ -116,6 +135,7 @@ impl SettingField<'_> {
             Self::Queue(_) => "QUEUE",
             Self::Backoff(_) => "FIRST..LONGEST",
             Self::Overflow(_) => "POLICY",
+            Self::Rate(_) => "RATE",
         }
     }
 
@@ -136,6 +156,7 @@ impl SettingField<'_> {
             Self::Queue(it) => *it = Some(text.to_owned()),
             Self::Backoff(it) => *it = Some(parse_backoff(text)?),
             Self::Overflow(it) => *it = parse_overflow(text)?,
+            Self::Rate(it) => *it = Some(parse_rate(text)?),
         }
         Ok(())
     }
@@ -150,6 +171,7 @@ impl SettingField<'_> {
             Self::Queue(it) => *it = None,
             Self::Backoff(it) => *it = None,
             Self::Overflow(it) => *it = Overflow::default(),
+            Self::Rate(it) => *it = None,
         }
     }
 
@@ -168,6 +190,7 @@ impl SettingField<'_> {
             Self::Overflow(Overflow::Reject) => Some("reject".to_owned()),
             Self::Overflow(Overflow::DropOldest) => Some("drop-oldest".to_owned()),
             Self::Overflow(_) => None,
+            Self::Rate(it) => it.map(rate_text),
             Self::Backoff(it) => {
                 it.map(|it| format!("{}..{}", span(it.first_millis), span(it.max_millis)))
             }
@@ -181,6 +204,7 @@ impl SettingField<'_> {
             Self::Delay(it) => json!(it),
             Self::SmallCount(it) => json!(it),
             Self::Queue(it) => json!(it),
+            Self::Rate(_) => json!(self.to_text()),
             Self::Overflow(_) => json!(self.to_text().as_deref().unwrap_or("reject")),
             Self::Backoff(it) => {
                 it.map(|it| json!({"first_ms": it.first_millis, "max_ms": it.max_millis})).into()

@@ -53,7 +53,7 @@ pub use cluster_time::{describe_span, describe_time};
 #[doc(hidden)]
 pub use gateway::{
     console::state as console, doctor, dropped_forms, error_json, job_forms, schedule_forms,
-    search, setting_table, topic_forms, warnings,
+    search, setting_table, tenant_forms, topic_forms, warnings,
 };
 pub use pages::write_pages;
 pub use server::addresses::{flatten_lists, parse_nodes};

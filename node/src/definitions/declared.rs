@@ -20,7 +20,7 @@ pub(super) fn read<S: SettingTable>(field: Field<'_>, settings: &mut S) -> Parse
         SettingField::Count(it) => *it = Some(field.count()?),
         SettingField::SmallCount(it) => *it = Some(field.count()?),
         SettingField::Queue(it) => *it = Some(read_name(field)?),
-        overflow @ SettingField::Overflow(_) => overflow.parse(&field.text()?)?,
+        text @ (SettingField::Overflow(_) | SettingField::Rate(_)) => text.parse(&field.text()?)?,
         backoff @ SettingField::Backoff(_) => {
             // Unlike a flag, a file may not have fractions of a millisecond.
             let text = field.text()?;

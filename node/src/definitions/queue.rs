@@ -176,6 +176,10 @@ pub(super) fn command(name: &str, settings: &QueueSettings) -> Vec<u8> {
 
 fn check(engine: &Queues, name: &str, settings: &QueueSettings) -> Parsed<()> {
     check_not_reserved(name)?;
+    settings.check_delivery_limits().map_err(|it| it.to_string())?;
+    if settings.limits_tenants_of_groups() {
+        return Err(Refusal::TenantInGroups.to_string());
+    }
     engine.validate(&command(name, settings)).map_err(|reply| match reply {
         Reply::Invalid(Invalid::Span { millis: 0, max }) => {
             format!("it must be from 1ms to {}", span(max))

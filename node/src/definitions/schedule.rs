@@ -20,6 +20,7 @@ const KEYS: &[&str] = &[
     "priority",
     "ttl",
     "track",
+    "tenant",
     "paused",
 ];
 
@@ -78,7 +79,8 @@ impl ScheduleDefinition {
     }
 
     pub(super) fn fits_queue(&self, is_grouped: bool) -> bool {
-        if is_grouped { self.settings.priority == 0 } else { self.settings.group.is_none() }
+        let it = &self.settings;
+        if is_grouped { it.priority == 0 && it.tenant.is_none() } else { it.group.is_none() }
     }
 
     pub(super) fn export(&self, (queue, name): &ScheduleKey) -> Entries {
@@ -106,6 +108,7 @@ fn read_setting(field: Field<'_>, it: &mut ScheduleSettings) -> Parsed<()> {
         "priority" => it.priority = field.count()?,
         "ttl" => it.ttl_millis = Some(field.millis()?),
         "track" => it.track = field.flag()?,
+        "tenant" => it.tenant = Some(field.text()?),
         _ => {}
     }
     Ok(())
@@ -122,5 +125,6 @@ fn entries_of(it: &ScheduleSettings) -> Entries {
     entries.count("priority", Some(it.priority.into()));
     entries.millis("ttl", it.ttl_millis);
     entries.flag("track", it.track);
+    entries.text("tenant", it.tenant.as_deref());
     entries
 }

@@ -106,9 +106,9 @@ fn a_rate_spaces_deliveries_outlasts_a_purge_and_grants_one_burst_after_any_paus
         assert_eq!(it.receive(9).0, [0, 1]);
         it.act("q", Action::Purge);
         it.send_for("aaaaa");
-        it.queues.wait(99);
+        // Each command takes a millisecond.
+        it.queues.wait(99 - 7);
         assert!(it.receive(9).0.is_empty());
-        it.queues.wait(1);
         assert_eq!(it.receive(9).0, [3]);
         it.queues.wait(86_400_000);
         assert_eq!(it.receive(9).0, [3, 4]);
@@ -138,9 +138,8 @@ fn a_snooze_uses_up_no_delivery_and_takes_effect_once() {
         assert_eq!(details[0].delivered.attempt, 2);
         let results = [held[0], held[0], stale].map(|held| it.settle(held, snooze(50, false)));
         assert_eq!(results, [Settled::Done, Settled::Expired, Settled::Expired]);
-        it.queues.wait(49);
+        it.queues.wait(49 - 3);
         assert!(it.receive(1).0.is_empty());
-        it.queues.wait(1);
     }
 }
 

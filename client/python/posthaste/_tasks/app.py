@@ -59,6 +59,8 @@ class TaskOptions(TypedDict, total=False):
     """A call or tick that has waited this long expires."""
     track: bool
     """Whether its calls have records and results. True by default."""
+    tenant: str | None
+    """The name of the parameter whose argument is the tenant of a call."""
     cron: str | None
     tz: str
     topic: str | None
@@ -107,7 +109,7 @@ class App:
         return task
 
     def around_send(self, hook: H) -> H:
-        """Adds a context manager around each send and follow-up. It may change the call's headers."""
+        """Adds a context manager around each send and follow-up. It may change the call's headers and tenant."""
         self._send_hooks.append(hook)
         return hook
 
@@ -131,13 +133,14 @@ class App:
         follow_ups = self._follow_ups_of_current("publish_follow_up", topic)
         with _refusing_follow_up():
             headers = dict(options.get("headers") or {})
-        call = TaskCall(running_call.get().name, topic, (body,), {}, headers, topic=topic)
+        call = TaskCall(running_call.get().name, topic, (body,), {}, headers, topic=topic, tenant=options.get("tenant"))
         with within(self._send_hooks, call), _refusing_follow_up():
             if not isinstance(body, str | bytes | bytearray | memoryview):
                 body = json.dumps(
                     flatten(body, is_complete=True), default=_as_text, separators=(",", ":"), allow_nan=False
                 )
-            _add(follow_ups, (topic, True, new_message("publish_follow_up", body, options | {"headers": call.headers})))
+            options |= {"headers": call.headers, "tenant": call.tenant}
+            _add(follow_ups, (topic, True, new_message("publish_follow_up", body, options)))
 
     def _jobs(self, names: list[tuple[str, str]], receipts: list[Receipt]) -> list[SentJob[Any]]:
         """`names` has the queue and the task of each call."""
@@ -192,6 +195,7 @@ class Task(Generic[P, R]):
         self._topic, self._match, self._where = options.get("topic"), options.get("match"), options.get("where", ())
         self._subscriber_queue = ".".join(filter(None, [app._name, self.name, "events"]))
         self._finds_events = bool(self._topic)
+        self._tenant_parameter = options.get("tenant")
         self._cron, self._tz = options.get("cron"), str(options.get("tz", "UTC"))
         self._options: SendOptions = {"priority": options.get("priority", 0), "track": options.get("track", True)}
         # Unlike the option of a call, the worker knows this one.
@@ -306,6 +310,14 @@ class Task(Generic[P, R]):
             raise InvalidArgumentError("give topic= or cron=, not both")
         if self._topic and "ttl" in self._options:
             raise InvalidArgumentError("a task with topic= takes no ttl=; give one to the published messages")
+        if (parameter := self._tenant_parameter) is not None:
+            if self._topic or self._cron:
+                raise InvalidArgumentError("a task with topic= or cron= takes no tenant=; its messages have their own")
+            if not (self._parameters and self._parameters.has(parameter)):
+                raise InvalidArgumentError(
+                    f"tenant= names a parameter, and `{self.name}` has no `{parameter}`; for a fixed tenant, send with "
+                    "options(tenant=...)"
+                )
         new_message("task", b"", self._options)
         if self._topic:
             self._check_arguments((None,), {}, "its topic, whose message is its only argument")
@@ -320,14 +332,26 @@ class Task(Generic[P, R]):
 
     def _new_call(self, args: Sequence[object], kwargs: dict[str, Any]) -> TaskCall:
         self._check_arguments(args, kwargs)
-        return TaskCall(self.name, self.queue, args, kwargs, dict(self._options.get("headers") or {}))
+        headers = dict(self._options.get("headers") or {})
+        return TaskCall(self.name, self.queue, args, kwargs, headers, tenant=self._tenant_of(args, kwargs))
+
+    def _tenant_of(self, args: Sequence[object], kwargs: dict[str, Any]) -> str | None:
+        if "tenant" in self._options or not (self._tenant_parameter and self._parameters):
+            return self._options.get("tenant")
+        value = flatten(self._parameters.value_of(self._tenant_parameter, args, kwargs))
+        if not isinstance(value, str | int | UUID | None):
+            raise TypeError(
+                f"the argument `{self._tenant_parameter}` is the tenant of `{self.name}`, so it must be given as a str, "
+                f"an int, a UUID or None, not {type(value).__name__}"
+            )
+        return None if value is None else str(value)
 
     def _encode(self, call: TaskCall) -> tuple[str, SendOptions]:
         args, kwargs = (
             self._parameters.flatten(call.args, call.kwargs) if self._parameters else (call.args, call.kwargs)
         )
         body = codec.encode({"args": list(args), "kwargs": kwargs})
-        return body, self._options | {"headers": call.headers | {NAME_HEADER: self.name}}
+        return body, self._options | {"headers": call.headers | {NAME_HEADER: self.name}, "tenant": call.tenant}
 
 
 def _decode_plain(result: bytes | None) -> object:

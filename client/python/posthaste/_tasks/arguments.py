@@ -86,6 +86,16 @@ class Parameters:
         open_kinds = (types.NoneType, object, Any, types.UnionType, typing.Union, typing.Annotated, inspect.Signature.empty)
         return isinstance(kind, type) and kind not in open_kinds
 
+    def has(self, name: str) -> bool:
+        it = self._signature.parameters.get(name)
+        return it is not None and it.kind not in (it.VAR_POSITIONAL, it.VAR_KEYWORD)
+
+    def value_of(self, name: str, args: Sequence[Any], kwargs: dict[str, Any]) -> object:
+        """A parameter's argument, or else its default, which may be `Parameter.empty`."""
+        given: dict[str, object] = {}
+        self._map(lambda parameter, _, value: given.setdefault(parameter, value), args, kwargs)
+        return given.get(name, self._signature.parameters[name].default)
+
     def first_annotation(self) -> object:
         return next(iter(self._annotations.values()), None)
 

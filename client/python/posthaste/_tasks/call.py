@@ -30,6 +30,8 @@ class TaskCall:
     """The topic to which its message was published, if any."""
     subject: str | None = None
     """The subject of that message."""
+    tenant: str | None = None
+    """Whose call it is. A send hook may change it."""
     # `None` unless the task is running.
     _follow_ups: "list[Output] | None" = field(default=None, init=False, repr=False)
     _worker: "Worker | None" = field(default=None, init=False, repr=False, compare=False)

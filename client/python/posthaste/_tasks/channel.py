@@ -11,7 +11,7 @@ import sys
 import threading
 from collections.abc import Callable
 
-from .._failures import Reject, Retry, decisive, reason_of
+from .._failures import Reject, Retry, Snooze, decisive, reason_of
 from .._native import Request, finished_frame, progress_frame
 from .app import REFUSED_FOLLOW_UP
 from .call import Success, Worker
@@ -110,6 +110,9 @@ class Channel:
 
 def _outcome_of(request: Request, error: BaseException) -> tuple[str, str, float]:
     cause = decisive(error)
+    if isinstance(cause, Snooze):
+        log.info("call %s of %s is snoozed %s", request.id, request.task, cause)
+        return "snoozed_tenant" if cause.tenant else "snoozed", "", cause.seconds
     if isinstance(cause, Retry):
         return "postponed", reason_of(cause), cause.seconds
     if isinstance(error, UnknownTaskError):

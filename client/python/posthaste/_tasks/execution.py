@@ -47,6 +47,8 @@ class Delivery(Protocol):
     @property
     def subject(self) -> str | None: ...
     @property
+    def tenant(self) -> str | None: ...
+    @property
     def headers(self) -> dict[str, str]: ...
     @property
     def body(self) -> bytes: ...
@@ -73,7 +75,7 @@ def decode_call(app: App, name: str, message: Delivery, worker: Worker | None = 
         if is_event:
             raise Reject(f"the task `{name}` does not match this message: {error}: {error.__cause__}") from None
         raise UnknownTaskError(f"the task `{name}` does not match these arguments: {error}") from error.__cause__
-    details = message.headers, message.id, message.attempt, message.topic, message.subject
+    details = message.headers, message.id, message.attempt, message.topic, message.subject, message.tenant
     call = TaskCall(name, message.queue, args, kwargs, *details)
     call._worker = worker
     return task, call

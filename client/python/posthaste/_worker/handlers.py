@@ -5,7 +5,7 @@ import inspect
 import logging
 from collections.abc import Callable
 
-from .._failures import Reject, Retry, decisive, reason_of
+from .._failures import Reject, Retry, Snooze, decisive, reason_of
 from .._job_scope import HandlerError
 from .._native import Job, Message
 from .._signatures import signature_of
@@ -28,6 +28,10 @@ def check_handler(handler: Callable[[Message], object], is_async: bool) -> None:
 
 def fail(job: Job, message: Message, error: BaseException) -> None:
     cause = decisive(error)
+    if isinstance(cause, Snooze):
+        log.info("message %s of queue %s is snoozed %s", message.id, message.queue, cause)
+        job.snooze(cause.seconds, cause.tenant)
+        return
     if isinstance(cause, Retry):
         log.info("message %s of queue %s is retried: %s", message.id, message.queue, cause)
         job.retry(cause.seconds, reason_of(cause))

@@ -14,10 +14,19 @@ pub(super) enum Counted {
     Interrupted,
     Deferred,
     Cancelled,
+    Snoozed,
 }
 
-const OUTCOMES: [&str; 7] =
-    ["succeeded", "retried", "dead", "mismatched", "interrupted", "deferred", "cancelled"];
+const OUTCOMES: [&str; 8] = [
+    "succeeded",
+    "retried",
+    "dead",
+    "mismatched",
+    "interrupted",
+    "deferred",
+    "cancelled",
+    "snoozed",
+];
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct TaskMetrics {

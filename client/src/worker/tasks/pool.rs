@@ -659,6 +659,9 @@ impl Pool<'_> {
             Outcome::Postponed(reason, delay) => {
                 (retry::after_failure(task, message, reason, Some(delay)), Counted::Retried)
             }
+            Outcome::Snoozed(delay, holds_tenant) => {
+                (Verdict::Snooze { delay, holds_tenant }, Counted::Snoozed)
+            }
             Outcome::Rejected(reason) => (Verdict::Reject { reason }, Counted::Dead),
             Outcome::Mismatched(reason) => {
                 self.effects.push(Effect::Mismatch(number, reason.clone()));

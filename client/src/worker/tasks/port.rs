@@ -110,6 +110,8 @@ pub enum Outcome {
     Failed(String),
     /// The task asks for a retry after this delay.
     Postponed(String, Duration),
+    /// The task asks to be called again after this delay, without a failure; if true, with all calls of its tenant.
+    Snoozed(Duration, bool),
     /// No retry can help.
     Rejected(String),
     /// Only another version of the app can run the call. The reason has no value of an argument.

@@ -5,7 +5,9 @@
 //! older client cannot erase a setting that it does not know.
 
 use super::failure::Backoff;
-use super::invalid::{Invalid, check_at_most, check_count, check_millis, check_queue_name};
+use super::invalid::{
+    BadValue, Invalid, check_at_most, check_count, check_millis, check_queue_name,
+};
 use super::rate::Rate;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -239,7 +241,19 @@ impl QueueSettings {
             .map(|it| it.unwrap_or(u64::MAX))
     }
 
-    pub(crate) fn limits_tenants_of_groups(&self) -> bool {
+    /// Explains a limit on deliveries that the cluster would refuse with a terser reply.
+    #[doc(hidden)]
+    pub fn check_delivery_limits(&self) -> Result<(), BadValue> {
+        if [self.concurrency, self.tenant_concurrency].contains(&Some(0)) {
+            let problem = "it must be at least 1; unset it for no limit, or pause the queue";
+            return Err(BadValue::new("invalid concurrency limit", problem));
+        }
+        Ok(())
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn limits_tenants_of_groups(&self) -> bool {
         self.grouped && (self.tenant_concurrency.is_some() || self.tenant_rate.is_some())
     }
 

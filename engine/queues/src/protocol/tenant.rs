@@ -110,7 +110,7 @@ pub struct HeldBack {
 }
 
 /// A tenant that has messages in a queue, or limits of its own.
-#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct TenantInfo {
     /// Its name.

@@ -56,6 +56,11 @@ pub(crate) fn add_trace_header(request: &Request, message: &mut NewMessage) {
     }
 }
 
+/// Outside FIFO queues and topics, `MessageGroupId` also names the tenant.
+pub(crate) fn tenant_header(group: &str) -> (String, String) {
+    (queues::TENANT_HEADER.to_owned(), group.to_owned())
+}
+
 /// The options of a FIFO message, whose deduplication id is the digest of its body if it has no other. Adds the header
 /// from which receivers get that id back.
 pub(crate) fn fifo_options(

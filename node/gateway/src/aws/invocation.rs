@@ -55,7 +55,9 @@ impl Invocation {
 
     /// Derives a message id from the call, the `names` that identify the entry, and the message's content.
     pub(crate) fn message_id(&self, names: [&str; 4], message: &NewMessage) -> MessageId {
-        let headers = message.headers.iter().flat_map(|(name, value)| [name.as_str(), value]);
+        // The tenant repeats the group. A retry may reach a node at level 10, which adds none.
+        let headers = message.headers.iter().filter(|(name, _)| name != queues::TENANT_HEADER);
+        let headers = headers.flat_map(|(name, value)| [name.as_str(), value]);
         let texts = names.into_iter().chain(headers);
         let id = self.entry_id(texts.map(str::as_bytes).chain([&message.body[..]]));
         MessageId(uuid_of(id.0).into_bytes())

@@ -56,6 +56,9 @@ pub(super) fn message(
     if let Some(subject) = message.subject() {
         value["subject"] = subject.into();
     }
+    if let Some(tenant) = message.tenant() {
+        value["tenant"] = tenant.into();
+    }
     if is_copy(position) {
         (value["topic"], value["queue"]) = (message.to.as_str().into(), queue.into());
     }
@@ -117,6 +120,7 @@ impl From<QueueError> for Rejection {
                 Refusal::Reserved
                 | Refusal::ExpiresBeforeDue
                 | Refusal::SeekToFuture
+                | Refusal::InvalidTenant
                 | Refusal::DateTooFar => StatusCode::BAD_REQUEST,
                 _ => StatusCode::CONFLICT,
             },

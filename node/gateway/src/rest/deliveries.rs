@@ -109,8 +109,25 @@ pub(super) async fn complete(call: Call<'_>) -> Answer {
 }
 
 pub(super) async fn nack(call: Call<'_>) -> Answer {
-    let delay_millis = call.parameters.millis("delay")?.unwrap_or_default();
-    settle(&call, Settlement::Release { delay_millis }).await
+    let it = &call.parameters;
+    if it.text("snooze").and(it.text("reason")).is_some() {
+        return Err(bad_request("a `snooze` is no failure, so it takes no `reason`"));
+    }
+    settle(&call, nack_of(it.millis("delay")?, it.millis("snooze")?, it.flag("hold_tenant")?)?)
+        .await
+}
+
+pub(super) fn nack_of(
+    delay: Option<u64>,
+    snooze: Option<u64>,
+    holds_tenant: bool,
+) -> Result<Settlement, Rejection> {
+    match (delay, snooze) {
+        (Some(_), Some(_)) => Err(bad_request("give `delay` or `snooze`, not both")),
+        (_, None) if holds_tenant => Err(bad_request("`hold_tenant` needs a `snooze`")),
+        (_, None) => Ok(Settlement::Release { delay_millis: delay.unwrap_or(0) }),
+        (_, Some(millis)) => Ok(Settlement::Snooze { delay_millis: millis.max(1), holds_tenant }),
+    }
 }
 
 pub(super) async fn reject(call: Call<'_>) -> Answer {

@@ -22,6 +22,7 @@ mod search;
 mod send;
 mod settings;
 mod subscriptions;
+mod tenants;
 mod topics;
 mod transactions;
 mod users;
@@ -51,11 +52,11 @@ type Route = (&'static str, &'static str, &'static [&'static str], Body, Handler
 
 #[rustfmt::skip] // A table: a route a line.
 const ROUTES: &[Route] = &[
-    ("POST", "/queues/{queue}/messages", &["id", "from", "header", "delay", "at", "group", "key", "key_window", "priority", "ttl", "track"], Body::Message, |it| Box::pin(send::send_one(it))),
+    ("POST", "/queues/{queue}/messages", &["id", "from", "header", "delay", "at", "group", "key", "key_window", "priority", "ttl", "track", "tenant"], Body::Message, |it| Box::pin(send::send_one(it))),
     ("POST", "/queues/{queue}/batch", &[], Body::Batch, |it| Box::pin(send::batch(it))),
     ("POST", "/queues/{queue}/receive", &["max", "wait", "lease", "take", "details", "worker"], Body::None, |it| Box::pin(deliveries::receive(it))),
     ("POST", "/queues/{queue}/ack", &["handle"], Body::Handles, |it| Box::pin(deliveries::ack(it))),
-    ("POST", "/queues/{queue}/nack", &["handle", "delay", "reason"], Body::Handles, |it| Box::pin(deliveries::nack(it))),
+    ("POST", "/queues/{queue}/nack", &["handle", "delay", "snooze", "hold_tenant", "reason"], Body::Handles, |it| Box::pin(deliveries::nack(it))),
     ("POST", "/queues/{queue}/reject", &["handle", "reason"], Body::Handles, |it| Box::pin(deliveries::reject(it))),
     ("POST", "/queues/{queue}/extend", &["handle", "lease", "progress"], Body::Handles, |it| Box::pin(deliveries::extend(it))),
     ("POST", "/queues/{queue}/complete", &["handle"], Body::Message, |it| Box::pin(deliveries::complete(it))),
@@ -76,6 +77,11 @@ const ROUTES: &[Route] = &[
     ("POST", "/queues/{queue}/purge", &[], Body::None, |it| Box::pin(queues::purge(it))),
     ("POST", "/queues/{queue}/redrives", &["to", "per_second"], Body::None, |it| Box::pin(queues::redrive(it))),
     ("DELETE", "/queues/{queue}/redrives/{id}", &[], Body::None, |it| Box::pin(queues::cancel_redrive(it))),
+    ("GET", "/queues/{queue}/tenants", &["after", "max"], Body::None, |it| Box::pin(tenants::list(it))),
+    ("GET", "/queues/{queue}/tenants/{name}", &[], Body::None, |it| Box::pin(tenants::describe(it))),
+    ("PATCH", "/queues/{queue}/tenants/{name}", &[], Body::Settings, |it| Box::pin(tenants::change(it))),
+    ("DELETE", "/queues/{queue}/tenants/{name}", &[], Body::None, |it| Box::pin(tenants::reset(it))),
+    ("POST", "/queues/{queue}/wake", &["tenant"], Body::None, |it| Box::pin(tenants::wake(it))),
     ("GET", "/dropped", &[], Body::None, |it| Box::pin(dropped::status(it))),
     ("GET", "/queues/{queue}/dropped", &["cause", "id", "since", "until", "place", "after", "max", "body_max"], Body::None, |it| Box::pin(dropped::list(it))),
     ("POST", "/queues/{queue}/dropped/restore", &["cause", "id", "since", "until", "place", "after", "wait"], Body::None, |it| Box::pin(dropped::restore(it))),
@@ -87,7 +93,7 @@ const ROUTES: &[Route] = &[
     ("DELETE", "/queues/{queue}/schedules/{name}", &[], Body::None, |it| Box::pin(schedules::delete(it))),
     ("POST", "/queues/{queue}/schedules/{name}/pause", &[], Body::None, |it| Box::pin(schedules::pause(it))),
     ("POST", "/queues/{queue}/schedules/{name}/resume", &[], Body::None, |it| Box::pin(schedules::resume(it))),
-    ("POST", "/topics/{topic}/messages", &["id", "from", "header", "delay", "at", "group", "key", "key_window", "priority", "ttl", "subject"], Body::Message, |it| Box::pin(send::publish_one(it))),
+    ("POST", "/topics/{topic}/messages", &["id", "from", "header", "delay", "at", "group", "key", "key_window", "priority", "ttl", "tenant", "subject"], Body::Message, |it| Box::pin(send::publish_one(it))),
     ("POST", "/topics/{topic}/batch", &[], Body::Batch, |it| Box::pin(send::publish_batch(it))),
     ("GET", "/topics/{topic}/messages", &["after", "max", "body_max"], Body::None, |it| Box::pin(browse::retained(it))),
     ("GET", "/topics", &["after", "max"], Body::None, |it| Box::pin(topics::list(it))),
@@ -241,6 +247,7 @@ mod tests {
         }
         check::<client::QueueSettings>("Settings");
         check::<client::TopicSettings>("TopicSettings");
+        check::<client::TenantLimits>("TenantLimits");
     }
 
     #[test]

@@ -5,6 +5,7 @@ use super::call::Call;
 use super::settings::{add_order, apply, with_settings};
 use crate::exchange::{Rejection, header};
 use crate::job_forms::completed_json;
+use crate::tenant_forms::held_back_json;
 use crate::topic_forms::flow_json;
 use crate::{fence, warnings};
 use client::{
@@ -49,8 +50,9 @@ pub(super) async fn create(call: Call<'_>) -> Answer {
 
 pub(super) async fn describe(call: Call<'_>) -> Answer {
     let queue = &call.queue;
-    let (description, flow, order, completed) =
-        tokio::join!(biased; queue.describe(), queue.flow(), queue.order(), queue.completed_jobs());
+    let (description, flow, order, completed, held) = tokio::join!(
+        biased; queue.describe(), queue.flow(), queue.order(), queue.completed_jobs(), queue.held_back()
+    );
     let description = description?;
     let mut value = with_settings(counters(&description.info), &description.settings);
     value["created_at_millis"] = call.caller.utc_millis(description.created).into();
@@ -61,6 +63,7 @@ pub(super) async fn describe(call: Call<'_>) -> Answer {
         Err(QueueError::TooOld) => Value::Null,
         other => completed_json(&other?),
     };
+    value["held_back"] = held_back_json(held?);
     add_order(&mut value, order?);
     value["redrives"] =
         description.redrives.iter().map(|it| redrive_progress_json(&call, it)).collect();

@@ -27,6 +27,7 @@ struct ScheduleInput {
     priority: Option<JsonInteger<u8>>,
     ttl: Option<DurationText>,
     track: Option<bool>,
+    tenant: Option<String>,
 }
 
 fn parse(body: &[u8]) -> Result<ScheduleSettings, Rejection> {
@@ -41,7 +42,7 @@ fn parse(body: &[u8]) -> Result<ScheduleSettings, Rejection> {
         headers.map_err(|count| bad_request(format!("{count} headers; give at most 29")))?;
     (it.group, it.priority) = (input.group, input.priority.map_or(0, |it| it.0));
     it.ttl_millis = parse_duration_millis("ttl", input.ttl.as_deref())?;
-    it.track = input.track.unwrap_or_default();
+    (it.track, it.tenant) = (input.track.unwrap_or_default(), input.tenant);
     Ok(it)
 }
 

@@ -37,6 +37,7 @@ pub(super) struct MessageInput {
     pub(super) queue: Option<String>,
     pub(super) topic: Option<String>,
     subject: Option<String>,
+    tenant: Option<String>,
     priority: Option<JsonInteger<u8>>,
     ttl: Option<DurationText>,
     body: Option<String>,
@@ -89,6 +90,7 @@ impl MessageInput {
             })?;
         let from = self.from.unwrap_or_default();
         let message = NewMessage { id, from, to: String::new(), headers, body };
+        let message = self.tenant.into_iter().fold(message, NewMessage::tenant);
         Ok((self.subject.into_iter().fold(message, NewMessage::subject), options))
     }
 }
@@ -132,6 +134,7 @@ async fn put_one(
     };
     let (mut message, options) = draft.parse()?;
     message.headers = call.parameters.all("header").map(header).collect::<Result<_, _>>()?;
+    let message = text("tenant").into_iter().fold(message, NewMessage::tenant);
     let mut message = text("subject").into_iter().fold(message, NewMessage::subject);
     for pair in headers::content_headers(call.request) {
         inherit_headers(&mut message, &options, &[pair]);

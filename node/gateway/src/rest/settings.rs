@@ -174,6 +174,7 @@ impl<'a> Visitor<'a> for ValueVisitor<'_> {
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.field {
             SettingField::Overflow(_) => "`reject`, `drop-oldest` or null",
+            SettingField::Rate(_) => "a string like `10/s`, or null",
             _ => "a string with a number and its unit, or null",
         })
     }

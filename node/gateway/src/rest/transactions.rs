@@ -2,6 +2,7 @@
 
 use super::answer::{Answer, bad_request, ok};
 use super::call::Call;
+use super::deliveries::nack_of;
 use super::json::{self, BoundedList};
 use super::parameters::{DurationText, parse_duration_millis};
 use super::send::{MessageInput, Messages, idempotency_hash, published, read_messages};
@@ -27,6 +28,8 @@ struct SettlementInput {
     handle: String,
     action: Option<String>,
     delay: Option<DurationText>,
+    snooze: Option<DurationText>,
+    hold_tenant: Option<bool>,
     lease: Option<DurationText>,
     result: Option<String>,
 }
@@ -45,16 +48,18 @@ impl SettlementInput {
     fn parse(self) -> Result<Step, Rejection> {
         let delay = parse_duration_millis("delay", self.delay.as_deref())?;
         let lease = parse_duration_millis("lease", self.lease.as_deref())?;
-        let settlement = match (self.action.as_deref().unwrap_or("ack"), delay, lease) {
+        let snooze = parse_duration_millis("snooze", self.snooze.as_deref())?;
+        let nack = nack_of(delay, snooze, self.hold_tenant.unwrap_or_default())?;
+        let settlement = match (self.action.as_deref().unwrap_or("ack"), delay.or(snooze), lease) {
             ("ack", None, None) => Settlement::Acknowledge,
             ("reject", None, None) => Settlement::Reject,
-            ("nack", delay, None) => Settlement::Release { delay_millis: delay.unwrap_or(0) },
+            ("nack", _, None) => nack,
             ("extend", None, lease) => {
                 Settlement::Extend { lease_millis: lease.unwrap_or(LEASE_MILLIS_DEFAULT) }
             }
             _ => {
                 return Err(bad_request(
-                    "`action` must be ack, reject, nack with a `delay`, or extend with a `lease`",
+                    "`action` must be ack, reject, nack with a `delay` or `snooze`, or extend with a `lease`",
                 ));
             }
         };

@@ -2,7 +2,7 @@
 
 use super::{arn, topic_attributes, topics};
 use crate::aws::call::Call;
-use crate::aws::content::{Attribute, add_trace_header, fifo_options};
+use crate::aws::content::{Attribute, add_trace_header, fifo_options, tenant_header};
 use crate::aws::envelope;
 use crate::aws::error::{Error, Kind, Result};
 use crate::aws::input::Value;
@@ -156,7 +156,10 @@ impl PublishRules {
             Some(group) if self.is_fifo => {
                 fifo_options(&mut message, group, id, self.deduplicates_by_group)
             }
-            Some(group) => SendOptions::default().in_group(group),
+            Some(group) => {
+                message.headers.push(tenant_header(group));
+                SendOptions::default().in_group(group)
+            }
             None => SendOptions::default(),
         };
         Ok((message, options))

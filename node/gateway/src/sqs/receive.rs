@@ -143,7 +143,7 @@ impl MessageFormatter<'_> {
         add("ApproximateReceiveCount", &|| Some(attempt.to_string()));
         add("AWSTraceHeader", &|| header(TRACE_HEADER));
         add("DeadLetterQueueSourceArn", &|| source.map(|source| self.call.queue_arn(source)));
-        add("MessageGroupId", &|| message.group().map(Into::into));
+        add("MessageGroupId", &|| message.group().or(message.tenant()).map(Into::into));
         add("MessageDeduplicationId", &|| match source.is_some() && is_fifo {
             // For a FIFO dead letter, report the message id as its deduplication id: tools resend a dead letter under
             // this value, and its source queue might drop it as a duplicate under the original deduplication id.

@@ -4,6 +4,7 @@ use super::attributes::{self, DELAY_SECONDS_ATTRIBUTE, MAX_MESSAGE_SIZE_ATTRIBUT
 use crate::aws::call::Call;
 use crate::aws::content::{
     Attribute, Digest, TRACE_HEADER, add_trace_header, check_characters, fifo_options,
+    tenant_header,
 };
 use crate::aws::error::{Error, Result};
 use crate::aws::input::Value;
@@ -173,6 +174,7 @@ impl SendRules {
                 ));
             }
             message.headers.extend(group.map(Message::group_header));
+            message.headers.extend(group.map(tenant_header));
             return Ok(delayed(SendOptions::default(), delay.unwrap_or(self.delay_seconds)));
         };
         if let Some(delay @ 1..) = delay {

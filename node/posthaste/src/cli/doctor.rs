@@ -11,7 +11,7 @@ use client::admin::Node;
 use client::{Client, ErrorKind, Options, QueueError};
 use node::cli::doctor::{
     Examination, Finding, HEALTHY_RESPONSE_TIME_MAX, Urgency, ambiguity_findings,
-    dead_letter_finding, task_findings,
+    dead_letter_finding, limit_findings, task_findings,
 };
 use node::cli::escape::Escaped;
 use serde_json::json;
@@ -143,6 +143,7 @@ async fn collect_findings(client: &Client) -> Vec<Finding> {
         }
     }
     found.extend(task_findings(client, queues.as_deref().unwrap_or_default()).await);
+    found.extend(limit_findings(client, queues.as_deref().unwrap_or_default(), now_millis).await);
     match queues {
         Ok(queues) => found.extend(queues.iter().filter_map(|it| {
             dead_letter_finding(

@@ -150,6 +150,7 @@ fn show(queue: &Queue, it: &JobRecord, printer: Printer) -> Outcome {
         ("id", Some(info.id.to_string())),
         ("key", text(info.key.as_deref())),
         ("task", text(it.message.task())),
+        ("tenant", text(it.message.tenant())),
         ("state", Some(format!("{}{cancelling}", info.state.name()))),
         ("cause", text(cause(it))),
         ("kept as", text(place.as_deref())),

@@ -31,6 +31,7 @@ mod settle;
 mod shell;
 mod status;
 mod subscribe;
+mod tenant;
 mod time;
 mod top;
 mod topic;
@@ -152,6 +153,9 @@ enum Command {
     /// Show, list, await or cancel jobs, which are messages that were sent with --track
     #[command(subcommand)]
     Job(job::JobCommand),
+    /// List the tenants of a queue, give one limits of its own, or end a snooze
+    #[command(subcommand)]
+    Tenant(tenant::TenantCommand),
     /// List, restore or discard the messages that limits, expiry or failures have dropped
     #[command(subcommand)]
     Dropped(dropped::DroppedCommand),
@@ -359,6 +363,7 @@ async fn run_with_client(
         Command::List(args) => inspect::list(client, args, printer).await,
         Command::Dropped(command) => dropped::run(client, command, printer).await,
         Command::Job(command) => job::run(client, command, printer).await,
+        Command::Tenant(command) => tenant::run(client, command, printer).await,
         Command::Queues => queues::queues(client, printer).await,
         Command::Queue(command) => queue::run(client, command, printer).await,
         Command::Subscribe(args) => subscribe::subscribe(client, args, printer).await,

@@ -319,6 +319,9 @@ pub(super) fn message_json(message: &Message, position: Position, queue: Option<
     if let Some(subject) = message.subject() {
         value["subject"] = subject.into();
     }
+    if let Some(tenant) = message.tenant() {
+        value["tenant"] = tenant.into();
+    }
     if is_copy(position) {
         (value["topic"], value["queue"]) = (json!(message.to), json!(queue));
     }

@@ -4,16 +4,19 @@ use super::inspect::{dropped_count, removed_too};
 use super::output::{Printer, format_timestamp};
 use super::queues::{self, OrderName, SetArgs};
 use super::setting_flags::{CHANGE, CREATE, SettingFlags};
+use super::tenant::{describe_held_back, describe_limits};
 use super::values::{escape, parse_duration, parse_header, parse_id, parse_position, parse_size};
 use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
 use client::{
-    Client, CompletedJobs, Description, ErrorKind, MessageId, Order, Overflow, Queue, QueueError,
-    QueueSettings, Redrive, RedriveState, Refusal, SubscriptionsOf, Target,
+    Client, CompletedJobs, Description, ErrorKind, HeldBack, MessageId, Order, Overflow, Queue,
+    QueueError, QueueSettings, Redrive, RedriveState, Refusal, SubscriptionsOf, Target,
+    TenantLimits,
 };
 use engine::hlc::Hlc;
 use node::cli::job_forms::completed_json;
 use node::cli::setting_table::SettingTable;
+use node::cli::tenant_forms::held_back_json;
 use node::cli::topic_forms::flow_json;
 use node::cli::warnings;
 use node::settings::{Size, Span};
@@ -306,6 +309,18 @@ async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
             .keep_dropped_millis
             .map(|it| ("keeps", format!("dropped messages for {}", span(it)))),
     );
+    for (whose, concurrency, rate) in [
+        ("in all", settings.concurrency, settings.rate),
+        ("for each tenant", settings.tenant_concurrency, settings.tenant_rate),
+    ] {
+        let mut limits = TenantLimits::default();
+        (limits.concurrency, limits.rate) = (concurrency, rate);
+        rows.extend(describe_limits(limits).map(|it| ("delivers", format!("{it} {whose}"))));
+    }
+    let held = client.queue(queue).held_back().await?;
+    value["held_back"] = held_back_json(held);
+    let text = |it: HeldBack| format!("{} message(s), by {}", it.messages, describe_held_back(it));
+    rows.extend(held.map(|it| ("held back", text(it))));
     let completed = match client.queue(queue).completed_jobs().await {
         Err(QueueError::TooOld) => None,
         other => Some(other?),

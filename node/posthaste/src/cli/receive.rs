@@ -9,6 +9,7 @@ use super::metadata::Metadata;
 use super::outlet::StdoutMonitor;
 use super::output::{Printer, format_message, format_timestamp, message_json};
 use super::settle::check_all_leases_held;
+use super::tenant::describe_held_back;
 use super::values::parse_duration;
 use super::{Failure, Outcome};
 use clap::Args;
@@ -142,14 +143,17 @@ pub(super) async fn receive(client: &Client, args: ReceiveArgs, printer: Printer
     Ok(())
 }
 
-/// Explains why a queue delivers nothing although it may have messages: it is paused, or their groups are blocked.
+/// Explains why a queue delivers nothing although it may have messages: a pause, a limit, or blocked groups.
 async fn why_nothing_is_delivered(client: &Client, queue: &str) -> Option<String> {
     let Description { info, settings, is_ready, .. } = client.queue(queue).describe().await.ok()?;
     if settings.paused {
         return Some(": it is paused; run `posthaste queue resume`".to_owned());
     }
+    if let Ok(Some(held)) = client.queue(queue).held_back().await {
+        return Some(format!(": {} are held back by {}", held.messages, describe_held_back(held)));
+    }
     let count = info.available;
-    (count > 0 && !is_ready)
+    (count > 0 && !is_ready && settings.grouped)
         .then(|| format!(": {count} are blocked by leased or delayed messages of their groups"))
 }
 

@@ -66,6 +66,9 @@ pub(super) struct AddArgs {
     /// Message group, in a grouped queue; it keeps the jobs from overlapping
     #[arg(long)]
     group: Option<String>,
+    /// Tenant of each message; not in a grouped queue
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
     /// Priority, 0 to 255; not in a grouped queue
     #[arg(long, value_name = "N", default_value_t = 0)]
     priority: u8,
@@ -125,7 +128,7 @@ async fn add(client: &Client, args: AddArgs, printer: Printer) -> Outcome {
     it.catch_up_millis = args.catch_up.map_or(it.catch_up_millis, millis);
     (it.headers, it.group, it.priority, it.ttl_millis) =
         (args.headers, args.group, args.priority, args.ttl.map(millis));
-    it.track = args.track;
+    (it.track, it.tenant) = (args.track, args.tenant);
     let schedule = client.queue(args.queue).schedule(&args.name);
     match if args.replace { schedule.set(it).await } else { schedule.create(it).await } {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
@@ -167,6 +170,7 @@ fn show(it: &ScheduleInfo, printer: Printer) -> Outcome {
     lines.push(("catch_up", span(settings.catch_up_millis)));
     lines.extend(settings.ttl_millis.map(|ttl| ("ttl", span(ttl))));
     lines.extend(settings.group.as_ref().map(|group| ("group", escape(group.as_bytes()))));
+    lines.extend(settings.tenant.as_ref().map(|name| ("tenant", escape(name.as_bytes()))));
     lines.extend((settings.priority > 0).then(|| ("priority", settings.priority.to_string())));
     lines.extend(
         settings

@@ -83,6 +83,9 @@ struct MessageArgs {
     /// Group within which messages are delivered in order; see `queue create --grouped`
     #[arg(long)]
     group: Option<String>,
+    /// Whose message it is, such as a customer; a queue serves its tenants in turns. Not in a grouped queue
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
     /// Deduplication key: further sends with this key have no effect until --key-window has passed
     #[arg(long)]
     key: Option<String>,
@@ -211,7 +214,8 @@ impl MessageArgs {
 
     fn message(&self, body: Vec<u8>) -> NewMessage {
         let message = NewMessage::default().from(&self.from).body(body);
-        NewMessage { headers: self.headers.clone(), ..message }
+        let message = NewMessage { headers: self.headers.clone(), ..message };
+        self.tenant.iter().fold(message, NewMessage::tenant)
     }
 
     fn options(&self) -> SendOptions {

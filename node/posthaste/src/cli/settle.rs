@@ -40,6 +40,12 @@ pub(super) struct NackArgs {
     /// Why the messages failed; one that becomes a dead letter keeps the first 512 bytes. Implies --late
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
+    /// Like --delay, but without a failure: the next delivery has the same attempt; at most 12h. Implies --late
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with_all = ["delay", "reason"])]
+    snooze: Option<Duration>,
+    /// With --snooze, hold back all messages of the tenant as long, or without a tenant those of the queue
+    #[arg(long, requires = "snooze")]
+    hold_tenant: bool,
 }
 
 #[derive(Args, Debug)]
@@ -83,7 +89,12 @@ pub(super) async fn ack(client: &Client, args: AckArgs, printer: Printer) -> Out
 }
 
 pub(super) async fn nack(client: &Client, args: NackArgs, printer: Printer) -> Outcome {
-    let NackArgs { settle, delay, reason } = args;
+    let NackArgs { settle, delay, reason, snooze, hold_tenant: holds_tenant } = args;
+    if let Some(delay) = snooze {
+        let snooze = Settlement::Snooze { delay_millis: millis(delay).max(1), holds_tenant };
+        let held = settle.settle_allowing_expired_leases(client, snooze).await?;
+        return print_settlement(printer, "snoozed", &settle.handles, &held);
+    }
     let release = Settlement::Release { delay_millis: millis(delay) };
     let queue = client.queue(&settle.queue);
     let held = match reason {

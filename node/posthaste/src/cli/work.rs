@@ -15,9 +15,9 @@ use clap::Args;
 use client::{
     ErrorKind, Options, Queue, QueueError, Refusal, Target, WorkError, WorkEvent, WorkOptions,
 };
-use engine::limits::{NAME_BYTES_MAX, TOPIC_NAME_BYTES_MAX};
+use engine::limits::{LEASE_MILLIS_MAX, NAME_BYTES_MAX, TOPIC_NAME_BYTES_MAX};
 use node::settings::Span;
-use program::{Limits, Program};
+use program::{ExitCodes, Limits, Program};
 use results::{Results, parse_name};
 use serde_json::json;
 use signals::StopSignals;
@@ -33,7 +33,7 @@ const RECONNECT_PAUSE: Duration = Duration::from_secs(2);
 
 const AFTER_HELP: &str = "\
 The program's environment has POSTHASTE_QUEUE, POSTHASTE_MESSAGE_ID, POSTHASTE_HANDLE, POSTHASTE_ATTEMPT and POSTHASTE_HEADERS, and if the \
-message has them POSTHASTE_FROM, POSTHASTE_GROUP, POSTHASTE_TOPIC, POSTHASTE_SUBJECT, TRACEPARENT and TRACESTATE.
+message has them POSTHASTE_FROM, POSTHASTE_GROUP, POSTHASTE_TENANT, POSTHASTE_TOPIC, POSTHASTE_SUBJECT, TRACEPARENT and TRACESTATE.
 
 A job lasts until the program and all other processes of its group have exited.
 
@@ -70,6 +70,15 @@ pub(super) struct WorkArgs {
     /// Reject the message without a retry if the program exits with one of these codes, like 65
     #[arg(long, value_name = "CODES", value_delimiter = ',', value_parser = clap::value_parser!(i32).range(1..=255))]
     reject_on: Vec<i32>,
+    /// Snooze the message if the program exits with one of these codes, like 75: it comes again, and no attempt is used up
+    #[arg(long, value_name = "CODES", value_delimiter = ',', value_parser = clap::value_parser!(i32).range(1..=255))]
+    snooze_on: Vec<i32>,
+    /// With --snooze-on, the delay; at most 12h
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration, requires = "snooze_on")]
+    snooze: Duration,
+    /// With --snooze-on, hold back all messages of the tenant as long, or without a tenant those of the queue
+    #[arg(long, requires = "snooze_on")]
+    hold_tenant: bool,
     /// Send the program's standard output to this queue, in one transaction with the acknowledgement
     #[arg(long, value_name = "QUEUE", value_parser = parse_name::<NAME_BYTES_MAX>)]
     result_queue: Option<String>,
@@ -80,7 +89,7 @@ pub(super) struct WorkArgs {
     /// Store the program's standard output as the result of its job; see `posthaste job wait`
     #[arg(long, conflicts_with_all = ["result_queue", "result_topic"])]
     store_result: bool,
-    /// Exit when no program runs and no message is available
+    /// Exit when no program runs and no message is available or held back by a limit
     #[arg(long)]
     until_empty: bool,
     /// With --until-empty, exit with 1 if a job has failed, or the queue is paused or does not exist
@@ -115,8 +124,20 @@ pub(super) async fn work(shared: &GlobalArgs, args: WorkArgs, printer: Printer) 
         .validate()
         .map_err(to_failure)?;
     let limits = Limits { grace: args.grace, time: args.time_limit };
+    if let Some(code) = args.snooze_on.iter().find(|it| args.reject_on.contains(it)) {
+        return Err(Failure::Usage(format!("{code} is in both --snooze-on and --reject-on")));
+    }
+    if args.snooze > Duration::from_millis(LEASE_MILLIS_MAX) {
+        return Err(Failure::Usage("--snooze must be at most 12h".to_owned()));
+    }
+    let codes = ExitCodes {
+        rejecting: args.reject_on,
+        snoozing: args.snooze_on,
+        snooze: args.snooze,
+        holds_tenant: args.hold_tenant,
+    };
     let program = Arc::new(
-        Program::find(&args.command, &args.queue, limits, args.reject_on, printer)
+        Program::find(&args.command, &args.queue, limits, codes, printer)
             .map_err(Failure::Usage)?,
     );
     let client = loop {
@@ -216,6 +237,9 @@ fn print_event(printer: Printer, event: &WorkEvent) {
         }
         WorkEvent::Rejected { id, attempt, reason, .. } => {
             json!({"event": "rejected", "id": id.to_string(), "attempt": attempt, "reason": reason})
+        }
+        WorkEvent::Snoozed { id, attempt, .. } => {
+            json!({"event": "snoozed", "id": id.to_string(), "attempt": attempt})
         }
         WorkEvent::LeaseLost { id, attempt, .. } => {
             json!({"event": "lease_lost", "id": id.to_string(), "attempt": attempt})

@@ -88,11 +88,12 @@ async fn a_partly_successful_call_does_not_claim_to_have_no_effect() {
     }
 }
 
-/// Gives each setting a distinct value through every interface, reads it back, and removes it.
-async fn check_settings<S: SettingTable>(node: &Node, kind: &str) {
+/// Gives each setting whose name does not begin with `except` a distinct value through every interface, reads it back, and removes it.
+async fn check_settings<S: SettingTable>(node: &Node, kind: &str, except: &str) {
+    let settings = || S::SETTINGS.iter().filter(|it| !it.name.starts_with(except));
     let (mut flags, mut file, mut body) = (Vec::new(), format!("[{kind}s.file]\n"), json!({}));
     let (mut expected, mut unset) = (Vec::new(), String::new());
-    for (n, setting) in (1_u64..).zip(S::SETTINGS) {
+    for (n, setting) in (1_u64..).zip(settings()) {
         let (value, shown) = match (setting.field)(&mut S::default()) {
             SettingField::Flag(_) => (json!(true), json!(true)),
             SettingField::Duration(_) | SettingField::Delay(_) => {
@@ -102,6 +103,7 @@ async fn check_settings<S: SettingTable>(node: &Node, kind: &str) {
             SettingField::Count(_) | SettingField::SmallCount(_) => (json!(n), json!(n)),
             SettingField::Queue(_) => (json!(setting.name), json!(setting.name)),
             SettingField::Overflow(_) => (json!("reject"), json!("reject")),
+            SettingField::Rate(_) => (json!(format!("{n}/s")), json!(format!("{n}/s"))),
             SettingField::Backoff(_) => {
                 (json!("1s..2s"), json!({"first_ms": 1_000, "max_ms": 2_000}))
             }
@@ -127,7 +129,7 @@ async fn check_settings<S: SettingTable>(node: &Node, kind: &str) {
     let read = async |name| {
         let shown = parse_json_lines(&node.cli(&format!("{kind} show {name}")).await.out).remove(0);
         [shown, node.http(&format!("GET /{kind}s/{name}"), "")]
-            .map(|all| Vec::from_iter(S::SETTINGS.iter().map(|it| all[it.json_name].clone())))
+            .map(|all| Vec::from_iter(settings().map(|it| all[it.json_name].clone())))
     };
     for name in ["http", "file", "flags", "changed"] {
         assert_eq!(read(name).await, [&expected[..]; 2], "{kind} {name}");
@@ -139,9 +141,11 @@ async fn check_settings<S: SettingTable>(node: &Node, kind: &str) {
 
 #[tokio::test]
 async fn every_setting_has_one_name_and_can_be_read_back() {
+    // Groups and tenants exclude each other.
+    check_settings::<QueueSettings>(&Node::start().await, "queue", "tenant_").await;
     let node = Node::start().await;
-    check_settings::<QueueSettings>(&node, "queue").await;
-    check_settings::<client::TopicSettings>(&node, "topic").await;
+    check_settings::<QueueSettings>(&node, "queue", "grouped").await;
+    check_settings::<client::TopicSettings>(&node, "topic", "-").await;
     let ordered = node.cli("queue change default --order sent-at --window 1s").await;
     assert_eq!(parse_json_lines(&ordered.expect_code(0).out)[0]["order_window_ms"], 1_000);
     node.cli("subscribe default default --wrapped").await.expect_code(0);

@@ -56,6 +56,7 @@ mod server;
 mod shell;
 mod slow_disks;
 mod support;
+mod tenants;
 mod text;
 mod threads;
 mod time;

@@ -197,6 +197,9 @@ impl Service for QueueService {
                 Action::Cancel(JobRef::Key { key, .. }) => {
                     &format!("cancels the job with the key {key:?} of")
                 }
+                Action::LimitTenant(name, _) => &format!("limits the tenant {name:?} of"),
+                Action::EndSnooze(Some(name)) => &format!("wakes the tenant {name:?} of"),
+                Action::EndSnooze(None) => "wakes",
                 Action::CancelRedrive { .. } => "cancels the redrive of",
                 Action::RestoreDropped { .. } => "restores dropped messages of",
                 Action::DiscardDropped(_) => "discards dropped messages of",

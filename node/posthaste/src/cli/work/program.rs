@@ -43,6 +43,15 @@ pub(super) struct Limits {
     pub(super) time: Option<Duration>,
 }
 
+/// The exit codes that mean neither success nor failure.
+#[derive(Debug)]
+pub(super) struct ExitCodes {
+    pub(super) rejecting: Vec<i32>,
+    pub(super) snoozing: Vec<i32>,
+    pub(super) snooze: Duration,
+    pub(super) holds_tenant: bool,
+}
+
 /// A program that exists, with its arguments.
 #[derive(Debug)]
 pub(super) struct Program {
@@ -51,7 +60,7 @@ pub(super) struct Program {
     arguments: Vec<OsString>,
     queue: String,
     limits: Limits,
-    reject_codes: Vec<i32>,
+    codes: ExitCodes,
     printer: Printer,
     /// Why no job can succeed any more, whatever its message.
     fault: OnceLock<String>,
@@ -68,7 +77,7 @@ impl Program {
         command: &[OsString],
         queue: &str,
         limits: Limits,
-        reject_codes: Vec<i32>,
+        codes: ExitCodes,
         printer: Printer,
     ) -> Result<Self, String> {
         let (name, arguments) = command.split_first().expect("a required argument");
@@ -78,7 +87,7 @@ impl Program {
             arguments: arguments.to_vec(),
             queue: queue.to_owned(),
             limits,
-            reject_codes,
+            codes,
             printer,
             fault: OnceLock::new(),
             is_stopping: watch::Sender::new(false),
@@ -277,7 +286,11 @@ impl Program {
             Some(127) if has_crlf_shebang(&self.path) => self.give_up(format!(
                 "cannot start `{name}`: its first line ends in CRLF, and must end in LF"
             )),
-            Some(code) if self.reject_codes.contains(&code) => JobEnd::Rejected(exited(code)),
+            Some(code) if self.codes.rejecting.contains(&code) => JobEnd::Rejected(exited(code)),
+            Some(code) if self.codes.snoozing.contains(&code) => match self.codes.holds_tenant {
+                true => JobEnd::SnoozeTenant(self.codes.snooze),
+                false => JobEnd::Snooze(self.codes.snooze),
+            },
             // The codes of shells, `env` and the dynamic linker for what they cannot run or find.
             Some(code @ (126 | 127)) if !self.may_have_chosen_command(input, delivery) => self.give_up(format!(
                 "cannot start `{name}`: an interpreter, command or library is missing or not executable (exit \
@@ -336,7 +349,7 @@ impl Program {
     }
 }
 
-fn variables(queue: &str, delivery: &Delivery) -> [(&'static str, Option<String>); 11] {
+fn variables(queue: &str, delivery: &Delivery) -> [(&'static str, Option<String>); 12] {
     let (message, traceparent) = (&delivery.message, delivery.traceparent());
     let tracestate = message.headers.iter().find(|it| it.0.eq_ignore_ascii_case("tracestate"));
     [
@@ -346,6 +359,7 @@ fn variables(queue: &str, delivery: &Delivery) -> [(&'static str, Option<String>
         ("POSTHASTE_ATTEMPT", Some(delivery.attempt.to_string())),
         ("POSTHASTE_FROM", Some(message.from.clone()).filter(|from| !from.is_empty())),
         ("POSTHASTE_GROUP", message.group().map(str::to_owned)),
+        ("POSTHASTE_TENANT", message.tenant().map(str::to_owned)),
         (
             "POSTHASTE_TOPIC",
             queues::is_copy(delivery.handle.0.position).then(|| message.to.clone()),

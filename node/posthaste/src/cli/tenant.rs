@@ -1,0 +1,111 @@
+//! `posthaste tenant`: lists the tenants of a queue, sets their own limits, and ends snoozes.
+
+use super::output::{Printer, format_timestamp};
+use super::setting_flags::{CHANGE, SettingFlags};
+use super::values::escape;
+use super::{Failure, Outcome};
+use clap::{Args, Subcommand};
+use client::{Client, HeldBack, TenantInfo, TenantLimits};
+use node::cli::setting_table::SettingTable;
+use node::cli::tenant_forms::{describe_hold, rate_text, tenant_json};
+use serde_json::{Value, json};
+
+#[derive(Subcommand, Debug)]
+pub(super) enum TenantCommand {
+    /// List a queue's tenants with their backlogs, their own limits, and what holds each back
+    List {
+        /// Name of the queue
+        queue: String,
+        /// Only this tenant
+        tenant: Option<String>,
+    },
+    /// Give a tenant limits of its own, in place of the queue's limits for tenants; omitted ones stay as they are
+    Set {
+        #[command(flatten)]
+        name: NameArgs,
+        #[command(flatten)]
+        limits: SettingFlags<TenantLimits, CHANGE>,
+    },
+    /// Remove a tenant's own limits
+    Reset(NameArgs),
+    /// End the snooze of a tenant, or of the whole queue; the snoozed messages keep their delays
+    Wake {
+        /// Name of the queue
+        queue: String,
+        /// Name of the tenant [default: the whole queue]
+        tenant: Option<String>,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(super) struct NameArgs {
+    /// Name of the queue
+    queue: String,
+    /// Name of the tenant
+    tenant: String,
+}
+
+pub(super) async fn run(client: &Client, command: TenantCommand, printer: Printer) -> Outcome {
+    match command {
+        TenantCommand::List { queue, tenant } => list(client, &queue, tenant, printer).await,
+        TenantCommand::Set { name, limits } => {
+            limit(client, name, |it| limits.apply(it), printer).await
+        }
+        TenantCommand::Reset(name) => {
+            limit(client, name, |it| *it = TenantLimits::default(), printer).await
+        }
+        TenantCommand::Wake { queue, tenant } => {
+            client.queue(&queue).wake(tenant.as_deref()).await?;
+            let of = tenant.as_ref().map(|it| format!("tenant `{it}` of ")).unwrap_or_default();
+            let text = escape(format!("{of}queue `{queue}` is not snoozed").as_bytes());
+            Ok(printer.print_result(&json!({"queue": queue, "tenant": tenant}), &text)?)
+        }
+    }
+}
+
+async fn list(client: &Client, queue: &str, only: Option<String>, printer: Printer) -> Outcome {
+    let all = match only {
+        Some(name) => vec![client.queue(queue).tenant(&name).await?],
+        None => client.queue(queue).tenants().await?,
+    };
+    if all.is_empty() {
+        return Err(Failure::Nothing(format!(
+            "no tenant has messages or limits in `{queue}`; `posthaste send --tenant` names one"
+        )));
+    }
+    let titles = ["tenant", "available", "leased", "delayed", "own limits", "held back by"];
+    Ok(printer.table(&titles, all.iter().map(row))?)
+}
+
+fn row(it: &TenantInfo) -> (Value, Vec<String>) {
+    let counts = [it.available, it.leased, it.delayed].map(|count| count.to_string());
+    let states = [describe_limits(it.limits), it.held_back.map(describe_held_back)];
+    let states = states.map(|text| text.unwrap_or_else(|| "-".to_owned()));
+    (tenant_json(it), [it.name.clone()].into_iter().chain(counts).chain(states).collect())
+}
+
+async fn limit(
+    client: &Client,
+    NameArgs { queue, tenant }: NameArgs,
+    change: impl FnMut(&mut TenantLimits),
+    printer: Printer,
+) -> Outcome {
+    let limits = client.queue(&queue).limit_tenant(&tenant, change).await?;
+    let own = describe_limits(limits).unwrap_or_else(|| "no limits of its own".to_owned());
+    let text = escape(format!("tenant `{tenant}` of queue `{queue}`: {own}").as_bytes());
+    let mut value = json!({"queue": queue, "tenant": tenant});
+    limits.add_to_json(&mut value);
+    Ok(printer.print_result(&value, &text)?)
+}
+
+/// `None` if there are none.
+pub(super) fn describe_limits(limits: TenantLimits) -> Option<String> {
+    let leases = |max| if max == 0 { "paused".to_owned() } else { format!("{max} at once") };
+    let all = [limits.concurrency.map(leases), limits.rate.map(rate_text)];
+    all.into_iter().flatten().reduce(|first, second| format!("{first}, {second}"))
+}
+
+pub(super) fn describe_held_back(held: HeldBack) -> String {
+    let until = held.until.map(|it| format!(", until {}", format_timestamp(it)));
+    format!("{}{}", describe_hold(held.by), until.unwrap_or_default())
+}
