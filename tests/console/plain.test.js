@@ -85,8 +85,9 @@ test("browsing shows leases and delays page by page, and takes nothing", async (
 
 test("a queue is created, changed in part, purged and deleted", async () => {
   const limits = { max_age_ms: 9e6, max_bytes: 8e6, max_messages: 7, max_deliveries: 6, max_unused_ms: 5e6, share_bytes: 4e6 };
+  const deliveryLimits = { concurrency: 9, rate: "500/s", tenant_concurrency: 3, tenant_rate: null };
   const unset = { abandon_after_ms: null, backoff: null, copy_delay_ms: 0, expired_to: null, keep_dropped_ms: null, keep_finished_ms: null, overflow: "reject" };
-  const settings = { ...limits, ...unset, dead_letter: "life.dead", grouped: false, paused: false, tags: { team: "a" } };
+  const settings = { ...limits, ...unset, ...deliveryLimits, dead_letter: "life.dead", grouped: false, paused: false, tags: { team: "a" } };
   assert.deepEqual(await cluster.create("life", settings), settings);
   await call("PUT /queues/life", "", { status: 409 });
   const changes = { paused: true, max_bytes: null };

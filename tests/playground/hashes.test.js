@@ -12,7 +12,7 @@ const RANGES = [
   ...build.workloads.slice(1).map((workload) => [workload, 0, 2]),
 ];
 
-test("100 seeds have equal trace hashes natively and in the browser", async (t) => {
+test("102 seeds have equal trace hashes natively and in the browser", async (t) => {
   const page = await open(t);
   const inBrowser = (seeds, workload) => page.evaluate(async ([seeds, workload]) => {
     const simulator = await (await import("./simulator.js")).Simulator.load(), hashes = [];
@@ -32,5 +32,5 @@ test("100 seeds have equal trace hashes natively and in the browser", async (t) 
     all.push(...web);
   }
   assert.deepEqual(differing, []);
-  assert.equal(new Set(all).size, 100);
+  assert.equal(new Set(all).size, 102);
 });

@@ -154,7 +154,7 @@ fn applications_use_every_route_that_changes_state() {
     };
     sweep_with(World::Gateway, 8, &[Workers, Replay, WorkloadKind::Housekeeping], run);
     sweep_with(World::Gateway, 8, &[Generated, Schedules], run);
-    sweep_with(World::Gateway, 4, &[Jobs], run);
+    sweep_with(World::Gateway, 4, &[Jobs, WorkloadKind::Tenants], run);
     let document: serde_json::Value =
         serde_json::from_str(include_str!("../../node/gateway/src/rest/openapi.json"))
             .expect("JSON");

@@ -168,7 +168,7 @@ def test_one_trace_spans_a_fastapi_request_and_its_tasks(posthaste_cluster, modu
     worker = module("posthaste", "worker", "shop.hooks:app", "--processes=1")
     worker.expect("serving")
     assert request(server, "POST", "/orders/17") == 200
-    worker.expect("(?s)charge runs for acme.*invoice for order 17")
+    worker.expect("(?s)charge runs for eu.*invoice for order 17")
     steps = [f"{step} {queue}" for queue in ("default", "mail") for step in ("send", "process")]
     assert_trace(tmp_path, "POST /orders/{order_id}", *steps)
 

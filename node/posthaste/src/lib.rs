@@ -68,6 +68,12 @@ struct WorkersGuide;
 #[doc(test(attr(allow(dead_code))))]
 struct JobsGuide;
 
+/// Likewise for the page on tenants.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/tenants.md")]
+#[doc(test(attr(allow(dead_code))))]
+struct TenantsGuide;
+
 /// Likewise for the page on schedules.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/schedules.md")]

@@ -146,6 +146,7 @@ impl World {
             drawn.extend([Schedules, Liveness].into_iter().filter(|_| stream.one_in(6)));
             drawn.extend([Cleanup, Deadlines].into_iter().filter(|_| stream.one_in(4)));
             drawn.extend(stream.one_in(4).then_some(Jobs));
+            drawn.extend(stream.one_in(4).then_some(Tenants));
             for workload in drawn {
                 all.push(workload);
                 if self.check_workloads(&all).is_err() {

@@ -295,7 +295,7 @@ mod tests {
         let corrupted = crate::scenario::corruption::CORRUPTION_SEEDS.take(20);
         runs.extend(corrupted.map(|it| ingredients(World::Lockstep, &Scenario::from_seed(it))));
         let all = distinct(runs.iter().flatten().copied());
-        assert_eq!(all.len(), 3 + 18 + 10, "worlds, workloads and classes of faults: {all:?}");
+        assert_eq!(all.len(), 3 + 19 + 10, "worlds, workloads and classes of faults: {all:?}");
         let mut wrong = Vec::new();
         for (at, &one) in all.iter().enumerate() {
             for &other in &all[at + 1..] {

@@ -37,6 +37,8 @@ pub enum WorkloadKind {
     Schedules,
     /// Jobs that are awaited, cancelled and brought back, and workers that store their results.
     Jobs,
+    /// Tenants under limits, workers that snooze, and an operator who pauses and wakes.
+    Tenants,
     /// Producers and consumers that have to make progress while faults last.
     Liveness,
     /// Embedded nodes and clients that read, write and watch a replicated map.

@@ -35,6 +35,7 @@ fn the_commands_of_the_pages_for_operators_do_what_they_say() {
         ("queues", include_str!("../../../../docs/guide/queues.md")),
         ("dropped", include_str!("../../../../docs/guide/dropped.md")),
         ("jobs", include_str!("../../../../docs/guide/jobs.md")),
+        ("tenants", include_str!("../../../../docs/guide/tenants.md")),
         ("topics", include_str!("../../../../docs/guide/topics.md")),
         ("schedules", include_str!("../../../../docs/guide/schedules.md")),
         ("salvage", include_str!("../../../../docs/guide/salvage.md")),

@@ -30,6 +30,7 @@ pub(super) fn run<'a>(workload: WorkloadKind, user: &'a User<'_>, batch: u32) ->
         WorkloadKind::Definitions => Box::pin(definitions(user)),
         WorkloadKind::Schedules => Box::pin(super::schedules::run(user)),
         WorkloadKind::Jobs => Box::pin(super::jobs::run(user)),
+        WorkloadKind::Tenants => Box::pin(super::tenants::run(user)),
         WorkloadKind::Liveness => Box::pin(canary(user)),
         WorkloadKind::Operations
         | WorkloadKind::Tour

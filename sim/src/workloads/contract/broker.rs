@@ -8,14 +8,17 @@ use engine::timekeeping::Timeline;
 use queues as queue;
 use queues::{
     Action, DroppedFilter, DroppedStatus, Inquiry, JobInfo, JobRef, LeaseRef, Message, QueueFlow,
-    QueueInfo, Refusal, RemovalCause, Target, TopicAction, TopicInquiry, TopicOperation,
-    Transaction,
+    QueueInfo, ReceiveMode, Refusal, RemovalCause, Target, TopicAction, TopicInquiry,
+    TopicOperation, Transaction,
 };
 use std::fmt;
 use std::pin::Pin;
 
 /// The longest time for which a planted copy of a command is on its way.
 pub(crate) const LATE_MS_MAX: u64 = 5_000;
+
+/// The lease of a [`Request::Await`].
+pub(super) const AWAITED: ReceiveMode = ReceiveMode::Lease { millis: 30_000 };
 
 pub(crate) type Task<'a, T = ()> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
@@ -56,6 +59,11 @@ pub(crate) enum Request {
     Job {
         queue: &'static str,
         job: JobRef,
+        wait_ms: u64,
+    },
+    /// Receives one message. A broker may answer before there is one or the wait has passed.
+    Await {
+        queue: &'static str,
         wait_ms: u64,
     },
     /// How many completed jobs the cluster has evicted.
@@ -129,6 +137,9 @@ impl Request {
             Self::Commit(transaction) => Transaction(transaction),
             Self::Dropped(name, filter) => {
                 Read(Inquiry::Dropped { queue: name.into(), filter: filter.into(), max: 100 })
+            }
+            Self::Await { queue, .. } => {
+                Operation(queue::Operation::new(queue, Action::Receive { max: 1, mode: AWAITED }))
             }
             Self::Discards => Read(Inquiry::DroppedStatus),
             Self::Job { queue, job, .. } => Read(Inquiry::Job { queue: queue.into(), job }),

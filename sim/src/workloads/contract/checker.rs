@@ -9,6 +9,7 @@ pub(super) mod facts;
 mod loss;
 mod order;
 mod queue;
+pub(super) mod tenants;
 #[cfg(test)]
 mod tests;
 
@@ -45,6 +46,9 @@ pub(super) fn check(history: &[Event], conditions: Conditions<'_>) -> Result<Scr
                 );
             }
             Fact::Broken(ref what) => return Err(format!("{what}, in `{from}`")),
+            Fact::Tenants(ref it) => {
+                it.check(&conditions).map_err(|it| format!("{it}, in `{from}`"))?
+            }
             Fact::Handled { item, lease_ms, settled_ms, ended_ms, end } => {
                 let delivery =
                     Delivery { from, receive: span, lease_ms, settled_ms, ended_ms, end };

@@ -65,6 +65,7 @@ enum Feature {
     Restores,
     Rejection,
     Isolation,
+    Tenants,
 }
 
 /// Each of these features does little without one of the others. A feature comes before those that it needs.
@@ -239,6 +240,9 @@ impl Graph<'_> {
             it.group = Some(user.pick(&GROUPS));
         } else if self.uses(Feature::Priorities, 2) {
             it.priority = user.pick(&[1, 9]);
+        }
+        if self.has(Feature::Tenants) && it.group.is_none() {
+            it.tenant = [None, Some("ann"), Some("ann"), Some("bob")][it.number as usize % 4];
         }
         it.delay_ms = self.draw(Feature::Delays, &[500, 2_000]).unwrap_or(0);
         if self.uses(Feature::LongDelays, 4) {

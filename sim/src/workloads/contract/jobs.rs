@@ -32,12 +32,8 @@ struct Shop<'a> {
 }
 
 pub(super) async fn run(user: &User<'_>) {
-    // A cluster may stay at level 10.
-    while !user.attempt(&Request::EvictedJobs).await.is_done() {
-        if !user.is_producing() {
-            return;
-        }
-        user.pause(500).await;
+    if !user.await_level_11().await {
+        return;
     }
     let (history, sent, is_over) = Default::default();
     let (is_grouped, is_operated) = (user.one_in(4), user.one_in(2));

@@ -17,6 +17,7 @@ mod jobs;
 pub mod native;
 mod observations;
 mod schedules;
+mod tenants;
 mod tick_checker;
 mod user;
 

@@ -1,8 +1,8 @@
 //! The client library as a broker, on simulated or real nodes.
 
-use super::broker::{Answer, Broker, Listed, Request, Task, is_overtaken, item_of};
+use super::broker::{AWAITED, Answer, Broker, Listed, Request, Task, is_overtaken, item_of};
 use crate::support::runtime::time::{Instant, sleep};
-use client::{CallError, Client, Handle, NewMessage, Queue, QueueError, Topic};
+use client::{CallError, Client, Handle, NewMessage, Queue, QueueError, Received, Topic};
 use node::definitions::{Definitions, Error, PlanOptions, apply_at_start, plan, record_applied};
 use queues::{
     Action, JobNote, Message, Overflow, QueueSettings, Refusal, ScheduleAction, Settled,
@@ -84,6 +84,10 @@ impl Native {
                 found
                     .map_or(Answer::Refused, |it| Answer::of_record(&it.info, it.result.as_deref()))
             }
+            Request::Await { queue, wait_ms } => {
+                let queue = client.queue(queue);
+                received(queue.receive(1, AWAITED).wait(Duration::from_millis(wait_ms)).await?)
+            }
             Request::EvictedJobs => Answer::Done(client.admin().evicted_jobs().await?.0),
             Request::Browse(name) => {
                 let all = client.queue(name).browse(None, 4_096).await?;
@@ -115,6 +119,11 @@ fn done<T>(_: T) -> Answer {
     Answer::Done(0)
 }
 
+fn received(all: Vec<Received>) -> Answer {
+    let each = all.into_iter().map(|it| (item_of(&it.delivery.message), it.delivery.handle.0));
+    Answer::Received(each.collect())
+}
+
 fn new_message(Message { id, from, to, headers, body, .. }: Message) -> NewMessage {
     NewMessage { id: Some(id), from, to, headers, body }
 }
@@ -133,14 +142,11 @@ async fn on_queue(queue: Queue, action: Action) -> Result<Answer, QueueError> {
             .send_many(all.into_iter().map(|(it, options)| (new_message(it), options)).collect())
             .await
             .map(done),
-        Action::Receive { max, mode } => {
-            let all = queue.receive(max, mode).await?;
-            Ok(Answer::Received(
-                all.iter()
-                    .map(|it| (item_of(&it.delivery.message), it.delivery.handle.0))
-                    .collect(),
-            ))
+        Action::Receive { max, mode } => queue.receive(max, mode).await.map(received),
+        Action::LimitTenant(name, limits) => {
+            queue.limit_tenant(&name, |it| *it = limits).await.map(done)
         }
+        Action::EndSnooze(tenant) => queue.wake(tenant.as_deref()).await.map(done),
         Action::Settle(all) => Ok(Answer::done_if(
             queue.settle(&[(Handle(all[0].0), all[0].1)]).await? == [Settled::Done],
         )),

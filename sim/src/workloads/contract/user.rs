@@ -8,8 +8,8 @@ use engine::hlc::Hlc;
 use engine::ids::MessageId;
 use queues::{
     Action, DroppedFilter, LeaseRef, Message, Overflow, Put, QueueSettings, ReceiveMode,
-    SUBJECT_HEADER, SeekTo, SendOptions, Settlement, SubscriptionSettings, TopicAction,
-    TopicSettings, Transaction,
+    SUBJECT_HEADER, SeekTo, SendOptions, Settlement, SubscriptionSettings, TENANT_HEADER,
+    TopicAction, TopicSettings, Transaction,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -87,7 +87,9 @@ pub(super) fn message_id(number: u64) -> MessageId {
 
 /// The item as a message with the id of this number.
 pub(super) fn put(item: Item, id: u64) -> Put {
-    let headers = Vec::from_iter(item.subject.map(|it| (SUBJECT_HEADER.to_owned(), it.to_owned())));
+    let headers = [(SUBJECT_HEADER, item.subject), (TENANT_HEADER, item.tenant)].into_iter();
+    let headers =
+        headers.filter_map(|(name, it)| Some((name.to_owned(), it?.to_owned()))).collect();
     let body = item.number.to_string() + &" ".repeat(item.padding as usize);
     let (id, to, body) = (message_id(id), item.to.to_owned(), body.into_bytes());
     let message = Message { id, from: String::new(), to, sent_at: Hlc::ZERO, headers, body };
@@ -225,6 +227,17 @@ impl<'a> User<'a> {
 
     pub(super) fn act(&self, queue: Name, action: Action) -> Task<'_, Reply> {
         self.call(Request::Queue(queue, action))
+    }
+
+    /// False if the cluster stays at level 10 while producers run.
+    pub(super) async fn await_level_11(&self) -> bool {
+        while !self.attempt(&Request::EvictedJobs).await.is_done() {
+            if !self.is_producing() {
+                return false;
+            }
+            self.pause(500).await;
+        }
+        true
     }
 
     /// Records what a destructive command is about to find.

@@ -214,14 +214,15 @@ export function send(queue) {
         h("div", { class: "pairs" },
           field("delay", "Delay", null, like("30 s")),
           field("ttl", "Time to live", null, like("1 h")),
+          !queue.grouped && field("tenant", "Tenant"),
           !queue.grouped && field("priority", "Priority, 0 to 255", null, { type: "number", min: 0, max: 255 }))),
     ],
     verb: "Send",
-    async perform({ body, group, delay, ttl, priority, ...values }) {
+    async perform({ body, group, tenant, delay, ttl, priority, ...values }) {
       const span = (text) => text.trim() || undefined;
       const message = {
         body, headers: headersOf(values.headers), group: group || undefined, delay: span(delay), ttl: span(ttl),
-        priority: priority ? Number(priority) : undefined,
+        priority: priority ? Number(priority) : undefined, tenant: tenant?.trim() || undefined,
       };
       const { receipts: [{ id }] } = await call("POST", `${pathOf(queue.queue)}/batch`, { body: { messages: [message] }, headers });
       return `sent 1 message, with the id ${id}`;

@@ -70,6 +70,7 @@ function details(it, queue, row) {
       it.from !== "" && fact("From", format.visible(it.from)),
       it.queue !== queue.name && it.queue !== it.failure?.queue && fact("Sent to", queueLink(it.queue)),
       it.topic && fact("Published to", format.visible(it.topic)),
+      it.tenant !== undefined && fact("Tenant", format.name(it.tenant)),
       it.priority !== undefined && fact("Priority", format.number(it.priority)),
       it.key !== undefined && fact("Deduplication key", format.visible(it.key)),
       it.expires_at_millis !== undefined && fact("Expires", format.time(it.expires_at_millis)),

@@ -75,6 +75,7 @@ pub(super) fn find(path: &str) -> Option<(&'static str, &'static str)> {
         "/console/search.js" => (SCRIPT_CONTENT_TYPE, include_str!("search.js")),
         "/console/settings.js" => (SCRIPT_CONTENT_TYPE, include_str!("settings.js")),
         "/console/settings.json" => ("application/json", &SETTINGS),
+        "/console/tenants.js" => (SCRIPT_CONTENT_TYPE, include_str!("tenants.js")),
         "/console/topics.js" => (SCRIPT_CONTENT_TYPE, include_str!("topics.js")),
         "/console/users.js" => (SCRIPT_CONTENT_TYPE, include_str!("users.js")),
         _ => return None,

@@ -1,4 +1,4 @@
-// One queue: its figures, settings, depth, schedules and receivers. Next: `messages.js`.
+// One queue: its figures, settings, depth, tenants, schedules and receivers. Next: `messages.js`.
 
 import * as actions from "./actions.js";
 import { call, pathOf, poll } from "./api.js";
@@ -12,6 +12,7 @@ import { receiverList } from "./receivers.js";
 import { go, linkTo, route } from "./route.js";
 import { scheduleList } from "./schedules.js";
 import { settingList } from "./settings.js";
+import { queueHold, readTenants, tenantList } from "./tenants.js";
 
 const PAUSE = 1000;
 const REDRIVE_NOTES = {
@@ -33,15 +34,19 @@ const refresh = poll(load, (read, error) => {
 });
 
 async function load() {
-  if (!open.name || state.leader === null) return { description: null, receivers: null, schedules: null };
+  if (!open.name || state.leader === null) return { description: null, receivers: null, schedules: null, tenants: null };
   // The node counts its queues once a second, so only the leader knows at once of a new or deleted one.
   const unlessAbsent = (error) => (error.status === 404 || (error.status === 403 && !state.selected) ? null : Promise.reject(error));
   const [description, receivers] = await Promise.all([
     call("GET", pathOf(open.name)).catch(unlessAbsent),
     state.may.includes("observe") ? call("GET", `${pathOf(open.name)}/receivers`).catch((error) => error) : null,
   ]);
-  const hasSchedules = description && (state.may.includes("observe") || may("browse") || may("manage"));
-  return { description, receivers, schedules: hasSchedules && await call("GET", `${pathOf(open.name)}/schedules`) };
+  const mayLook = may("browse") || may("manage");
+  const [schedules, tenants] = await Promise.all([
+    description && (mayLook || state.may.includes("observe")) && call("GET", `${pathOf(open.name)}/schedules`),
+    description && mayLook && readTenants(open.name),
+  ]);
+  return { description, receivers, schedules, tenants };
 }
 
 export function showQueue(next) {
@@ -79,7 +84,7 @@ async function deleteAndClose(queue) {
 }
 
 function draw() {
-  const { description, receivers, schedules, error } = open;
+  const { description, receivers, schedules, tenants, error } = open;
   if (!state.selected) {
     const isAbsent = description === null || error;
     render($("settings"), h("p", { class: "empty" }, isAbsent ? "There is no such queue, or you may not see it." : "Counting…"));
@@ -94,6 +99,7 @@ function draw() {
     description && settings(description));
   render($("activity"),
     state.depth.length > 0 && depthChart(state.depth),
+    tenants && tenantList(tenants, { name: open.name, may, action }),
     schedules && scheduleList(schedules, { may, action }),
     receivers && h("div", { id: "receivers" },
       h("h3", {}, "Consumers"),
@@ -125,6 +131,7 @@ function settings(it) {
       `${format.count(it.completed_jobs.kept, "completed job")}, back to ${format.time(it.completed_jobs.oldest_millis)}`,
       it.completed_jobs.evicted > 0 ? `; ${format.number(it.completed_jobs.evicted)} were discarded early for lack of room.` : "."),
     settingList(it),
+    queueHold(it.held_back, { name: open.name, may, action }),
     last && h("p", { class: last.state === "failed" && "bad" },
       `Redrive ${last.state}: ${format.number(last.moved)} of ${format.count(last.total, "message")} moved.`,
       REDRIVE_NOTES[last.state]),

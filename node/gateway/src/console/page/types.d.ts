@@ -19,6 +19,7 @@ interface Message {
   id: string;
   queue: string;
   topic?: string;
+  tenant?: string;
   key?: string;
   priority?: number;
   expires_at_millis?: number;
@@ -125,6 +126,27 @@ interface Schedule {
 
 interface Schedules {
   schedules: Schedule[];
+  next: string | null;
+}
+
+interface HeldBack {
+  by: string;
+  messages: number;
+  until_millis: number | null;
+}
+
+interface Tenant {
+  tenant: string;
+  available: number;
+  leased: number;
+  delayed: number;
+  concurrency: number | null;
+  rate: string | null;
+  held_back: HeldBack | null;
+}
+
+interface Tenants {
+  tenants: Tenant[];
   next: string | null;
 }
 

@@ -43,9 +43,10 @@ pub(super) fn page() -> String {
         ("name of a queue or a sender", bytes(NAME_BYTES_MAX), "Any UTF-8 is allowed. A queue name must not be empty."),
         ("headers, by `Client::send_many`", count(HEADERS_MAX), ""),
         ("one such header", bytes(HEADER_BYTES_MAX), "This is its name and value together."),
-        ("headers, by `Queue::send`, HTTP or SQS", count(OPERATION_HEADERS_MAX), "A subject and a group count as one each."),
+        ("headers, by `Queue::send`, HTTP or SQS", count(OPERATION_HEADERS_MAX), "A subject, a group and a tenant count as one each."),
         ("all such headers", bytes(OPERATION_HEADERS_BYTES_MAX), "This includes the id, the names of sender and queue, and the encoding."),
         ("group, or deduplication key", bytes(KEY_BYTES_MAX), ""),
+        ("tenant", bytes(TENANT_BYTES_MAX), ""),
         ("reason of a nack", bytes(REASON_BYTES_MAX), "A longer reason is truncated."),
     ])
     + &section("A batch", [

@@ -37,6 +37,7 @@ pub(crate) struct Item {
     pub(crate) is_dated: bool,
     pub(crate) ttl_ms: Option<u64>,
     pub(crate) group: Option<Name>,
+    pub(crate) tenant: Option<Name>,
     pub(crate) priority: u8,
     /// The bytes of its body, besides its number.
     pub(crate) padding: u64,
@@ -67,6 +68,8 @@ pub(crate) enum Fact {
     Changed(Limits),
     /// The finding of another checker.
     Broken(String),
+    /// All that happened in a queue with limits for tenants.
+    Tenants(Box<super::tenants::TenantHistory>),
     /// The queue takes the messages of a topic with these subjects, from now on.
     Subscribed {
         topic: Name,

@@ -4,7 +4,7 @@ use super::facts::{End, Fact, Item, Span};
 use super::queue::{Arrival, Delivery, Queue, Send};
 
 impl Queue<'_> {
-    /// First deliveries follow the order of the sends, within a priority or a group. A delay lets only those pass that are
+    /// First deliveries follow the order of the sends, within a priority and tenant, or a group. A delay lets only those pass that are
     /// due sooner, and none of a group. A group has one consumer at a time.
     /// Returns for how many messages it would have been a finding if a later one had overtaken them.
     pub(super) fn check_order(&self, arrivals: &[Arrival]) -> Result<u64, String> {
@@ -22,6 +22,9 @@ impl Queue<'_> {
             let one = &older.message;
             let later = delivered.iter().filter(|(newer, ..)| match is_grouped {
                 true => one.group == newer.message.group,
+                false if one.tenant != newer.message.tenant => {
+                    one.priority > newer.message.priority
+                }
                 false => one.priority >= newer.message.priority,
             });
             for (Send { message: other, .. }, _, others) in later.clone().filter(|_| is_exclusive) {

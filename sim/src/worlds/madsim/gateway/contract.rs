@@ -9,11 +9,12 @@ use crate::workloads::contract::broker::{Answer, Broker, Request, Task};
 use crate::workloads::contract::native::Native;
 use client::{Handle, Hlc};
 use engine::probes::Probe;
+use gateway::tenant_forms::rate_text;
 use madsim::time::timeout;
 use queues::{
     Action, JobNote, JobRef, Message, Overflow, QueueSettings, ReceiveMode, Refusal,
-    ScheduleAction, SeekTo, SendOptions, Settlement, SubscriptionSettings, TopicAction,
-    Transaction,
+    ScheduleAction, SeekTo, SendOptions, Settlement, SubscriptionSettings, TenantLimits,
+    TopicAction, Transaction,
 };
 use serde_json::{Value, json};
 use std::cell::RefCell;
@@ -79,6 +80,9 @@ impl Broker for Http {
                     "GET",
                     job_target(&format!("/queues/{queue}"), job, "") + &format!("&wait={wait}ms"),
                 )
+            }
+            Request::Await { queue, wait_ms } => {
+                bare("POST", format!("/queues/{queue}/receive?wait={}ms", (*wait_ms).min(400)))
             }
             Request::Replaying(name) => bare("GET", format!("/topics/{name}")),
         };
@@ -147,6 +151,7 @@ fn message_json(message: &Message, options: &SendOptions) -> Value {
         "id": message.id.to_string(),
         "body": String::from_utf8_lossy(&message.body),
         "subject": message.subject(),
+        "tenant": message.tenant(),
         "delay": options.deliver_at_millis.is_none().then(|| format!("{}ms", options.delay_millis)),
         "at": options.deliver_at_millis.map(|it| Hlc::from_millis(it).to_rfc3339()),
         "group": options.group,
@@ -205,6 +210,10 @@ fn settings_json(it: &QueueSettings) -> Value {
         "abandon_after_ms": it.abandon_after_millis,
         "keep_dropped_ms": it.keep_dropped_millis,
         "keep_finished_ms": it.keep_finished_millis,
+        "concurrency": it.concurrency,
+        "rate": it.rate.map(rate_text),
+        "tenant_concurrency": it.tenant_concurrency,
+        "tenant_rate": it.tenant_rate.map(rate_text),
     })
 }
 
@@ -223,6 +232,9 @@ fn on_queue(path: &str, action: &Action) -> http::Request {
             }
             (handle, Settlement::Extend { lease_millis }) => {
                 format!("extend?handle={handle}&lease={lease_millis}ms")
+            }
+            (handle, Settlement::Snooze { delay_millis, holds_tenant }) => {
+                format!("nack?handle={handle}&snooze={delay_millis}ms&hold_tenant={holds_tenant}")
             }
             (handle, Settlement::Reject) => format!("reject?handle={handle}"),
             (handle, _) => format!("ack?handle={handle}"),
@@ -247,6 +259,14 @@ fn on_queue(path: &str, action: &Action) -> http::Request {
         Action::Note(lease, JobNote::Progress(text)) => {
             post(format!("extend?handle={}&lease=2s&progress={text}", Handle(*lease)))
         }
+        Action::LimitTenant(name, it) if *it == TenantLimits::default() => {
+            bare("DELETE", format!("{path}/tenants/{name}"))
+        }
+        Action::LimitTenant(name, it) => {
+            let limits = json!({"concurrency": it.concurrency, "rate": it.rate.map(rate_text)});
+            with_json("PATCH", format!("{path}/tenants/{name}"), &limits)
+        }
+        Action::EndSnooze(tenant) => post(format!("wake?{}", query(&json!({"tenant": tenant})))),
         Action::Cancel(job) => bare("POST", job_target(path, job, "/cancel")),
         Action::DiscardDropped(_) => post("dropped/discard".into()),
         Action::Purge => post("purge".into()),
@@ -322,7 +342,7 @@ fn decode(request: &Request, response: &Response) -> Answer {
     let body: Value = serde_json::from_str(&response.body).expect("answers are JSON");
     let number = |value: &Value| value.as_u64().expect("a number");
     match request {
-        Request::Queue(_, Action::Receive { .. }) => {
+        Request::Queue(_, Action::Receive { .. }) | Request::Await { .. } => {
             let delivery = |it: &Value| {
                 Some((
                     it["body"].as_str()?.trim_end().parse().ok()?,

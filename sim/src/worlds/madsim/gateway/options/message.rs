@@ -248,7 +248,8 @@ fn object_or_null(members: impl Iterator<Item = (impl Into<String>, Value)>) -> 
 pub(super) fn comparable(mut received: Value, queue: Queue) -> Value {
     if let Some(headers) = received.get_mut("headers").and_then(Value::as_array_mut) {
         headers.retain(|it| it[0] == GROUP_HEADER || !text(&it[0]).contains(':'));
-        (received["key"], received["key_expires_at_millis"]) = Default::default();
+        (received["key"], received["key_expires_at_millis"], received["tenant"]) =
+            Default::default();
         return received;
     }
     let body = text(&received["Body"]);
