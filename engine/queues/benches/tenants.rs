@@ -36,7 +36,9 @@ fn main() {
 fn backlog(tenant_of: impl Fn(usize) -> Option<usize>) -> Feeder<Queues> {
     let (mut it, mut settings) = (queues::empty_queues_feeder(), QueueSettings::default());
     settings.tenant_concurrency = Some(3);
-    it.apply(&Operation::new("orders", Action::Create(settings.into())).encode());
+    let mut create = Vec::new();
+    Operation::new("orders", Action::Create(settings.into())).encode_into(&mut create);
+    it.apply(&create);
     for first in (0..BACKLOG).step_by(1_000) {
         let sent = send(&mut it, (first..first + 1_000).map(|number| (number, tenant_of(number))));
         assert!(matches!(sent, Reply::SentMany(_)), "{sent:?}");
@@ -50,7 +52,7 @@ fn send(it: &mut Feeder<Queues>, all: impl Iterator<Item = (usize, Option<usize>
         Message { headers: Vec::from_iter(header), ..queues::message(number) }
     };
     it.begin_entry(it.context.log_time.next());
-    it.apply(&fixtures::encode(&Command::Send(all.map(message).collect())))
+    it.apply(&fixtures::encode(&Command::Send { messages: all.map(message).collect() }))
 }
 
 fn receive(it: &mut Feeder<Queues>) -> LeaseRef {

@@ -21,7 +21,7 @@ async fn follow(steps: &[(&str, &[&str])]) {
 async fn the_command_line_limits_lists_and_wakes_tenants() {
     #[rustfmt::skip]
     follow(&[
-        ("p tenant set q acme --rate 1/s", &["no such queue"]),
+        ("p tenant set q acme --rate 1/s", &["does not exist"]),
         ("p queue create q --tenant-concurrency 1 --rate 500/s; p tenant list q", &["--tenant", "exit 5"]),
         ("seq 3 | p send q - --tenant acme; p send q 4 --tenant 'b c'; p receive q --max 9 --lease 1h > held; cut -f1 held | wc -l", &["\n2\n"]),
         ("p receive q", &["2 are held back by the tenant's concurrency limit", "exit 5"]),
@@ -63,7 +63,7 @@ async fn http_and_the_groups_of_sqs_and_sns_name_tenants() {
         (r#"http /queues/q -X PUT -d '{"tenant_concurrency": 1, "rate": "90/s,burst=99"}'"#, &[r#""rate":"90/s,burst=99""#]),
         ("http '/queues/q/messages?tenant=a%2Fb&header=k=v' -d 1; http '/queues/q/messages?tenant=' -d 1", &["invalid_argument"]),
         (&format!(r#"sqs SendMessage '{{{url},"MessageBody":"2","MessageGroupId":"sqs"}}'"#), &["MessageId"]),
-        (&format!("p subscribe t q; sns Publish {topic} -d Message=3 -d MessageGroupId=sns"), &["MessageId"]),
+        (&format!("p subscribe q t; sns Publish {topic} -d Message=3 -d MessageGroupId=sns"), &["MessageId"]),
         ("http '/queues/q/tenants?max=2'; http '/queues/q/tenants?after=sns'", &[r#""tenant":"a/b""#, r#""next":"sns""#, r#""tenant":"sqs""#]),
         (r#"http /queues/q/tenants/sns -X PATCH -d '{"concurrency": 0}'; http /queues/q/tenants/sns"#, &[r#""by":"tenant_pause""#]),
         (&format!(r#"sqs ReceiveMessage '{{{url},"MessageSystemAttributeNames":["All"]}}'"#), &[r#""MessageGroupId":"a/b""#]),
@@ -82,7 +82,10 @@ async fn a_handler_snoozes_more_often_than_it_may_fail() {
     queue.create(settings).await.unwrap();
     queue.send(NewMessage::default().tenant("acme"), SendOptions::default()).await.unwrap();
     let attempts = Arc::new(Mutex::new(Vec::new()));
-    let stop = until("it has run four times", async || attempts.lock().unwrap().len() == 4);
+    let stop = until("it has run four times", async || {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        attempts.lock().unwrap().len() == 4
+    });
     let handler = |it: client::Delivery| {
         let (mut all, delay) = (attempts.lock().unwrap(), Duration::from_millis(20));
         all.push(it.attempt);

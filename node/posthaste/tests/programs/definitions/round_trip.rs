@@ -25,7 +25,10 @@ async fn the_file_covers_every_setting_and_is_exported_as_it_was_applied() {
     let before = site.client.admin().agreement().await.unwrap().agreement.settings;
     site.applied(EVERYTHING, &[]);
     let client = &site.client;
-    let queue = client.queue("all").describe().await.unwrap().settings;
+    let mut queue = client.queue("all").describe().await.unwrap().settings;
+    // A grouped queue cannot have these.
+    let other = client.queue("limited").describe().await.unwrap().settings;
+    (queue.tenant_concurrency, queue.tenant_rate) = (other.tenant_concurrency, other.tenant_rate);
     assert_every_field_differs(&queue, &QueueSettings::default());
     let topic = client.topic("all").describe().await.unwrap().settings;
     assert_every_field_differs(&topic, &TopicSettings::default());
