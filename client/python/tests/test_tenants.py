@@ -88,6 +88,15 @@ def test_a_snoozed_task_keeps_its_attempt_and_holds_back_its_tenant_alone(queue,
     assert float(times[2]) - float(times[0]) > 0.25
 
 
+def test_calls_that_were_received_ahead_do_not_start_once_their_tenant_is_snoozed(queue, worker):
+    codes = ["pass"] * 300 + ["raise posthaste.Snooze('1h', tenant=True)"] * 100
+    queue.send_many([posthaste.NewMessage({"args": [it]}, headers={"task": "run"}, tenant="acme") for it in codes])
+    worker()
+    until(lambda: counts(queue)[1] == 0 and counts(queue)[2] > 0)
+    # The answer to a receive may be on its way.
+    assert counts(queue)[2] <= 4
+
+
 @in_event_loop
 async def test_handlers_and_receivers_snooze_and_limits_are_changed_one_by_one(client):
     async with posthaste.connect() as other:

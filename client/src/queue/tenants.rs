@@ -91,9 +91,8 @@ impl Queue {
         if info.available == 0 || settings.paused {
             return Ok(false);
         }
-        // Its group may block a message. A rate may begin and end to hold it back between any two reads.
+        // Its group may block a message. A hold may end between two reads, so the wait comes last.
         Ok(!settings.grouped
-            || settings.rate.is_some()
             || self.held_back().await?.is_some()
             || self.wait(Duration::ZERO).await?)
     }

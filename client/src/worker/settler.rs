@@ -142,11 +142,11 @@ impl<'a> Settler<'a> {
     /// Sorts the batch by verdict, and returns one result for each request in that order.
     async fn settle(&mut self, batch: &mut [Request]) -> Vec<Result<Settled, QueueError>> {
         batch.sort_by_key(|request| match request.verdict {
-            Verdict::Ack => 0,
-            Verdict::Return => 1,
-            Verdict::Expire => 2,
-            Verdict::Defer(_) => 3,
-            Verdict::Snooze { .. } => 4,
+            Verdict::Snooze { .. } => 0,
+            Verdict::Ack => 1,
+            Verdict::Return => 2,
+            Verdict::Expire => 3,
+            Verdict::Defer(_) => 4,
             Verdict::Nack { .. } => 5,
             Verdict::Reject { .. } => 6,
             Verdict::Complete(_) => 7,
@@ -162,6 +162,12 @@ impl<'a> Settler<'a> {
         let returns = handles(|verdict| matches!(verdict, Verdict::Return));
         let expiries = handles(|verdict| matches!(verdict, Verdict::Expire));
         let queue = self.queue;
+        // First, so that nobody receives what is given back for a snoozed tenant.
+        let mut snoozes = Vec::new();
+        for Request { held, verdict, .. } in &*batch {
+            let Verdict::Snooze { delay, holds_tenant } = *verdict else { continue };
+            snoozes.push(start(snooze(queue, held, (delay, holds_tenant), self.options)).await);
+        }
         let mut calls = Vec::new();
         for (handles, settlement) in [
             (acks, Settlement::Acknowledge),
@@ -179,11 +185,6 @@ impl<'a> Settler<'a> {
             _ => None,
         }));
         let deferring = start(defer_all(queue, &deferrals, self.options)).await;
-        let mut snoozes = Vec::new();
-        for Request { held, verdict, .. } in &*batch {
-            let Verdict::Snooze { delay, holds_tenant } = *verdict else { continue };
-            snoozes.push(start(snooze(queue, held.lease.handle, delay, holds_tenant)).await);
-        }
         // Each nack has its own reason and delay, so it is a command of its own.
         let mut nacks = Vec::new();
         for Request { held, verdict, .. } in &*batch {
@@ -208,6 +209,9 @@ impl<'a> Settler<'a> {
             completions.push(start(queue.complete_with(held.lease.handle, result.clone())).await);
         }
         let mut results = Vec::new();
+        for call in snoozes {
+            results.push(call.await);
+        }
         let mut add = |count, answer: Result<Vec<Settled>, QueueError>| match answer {
             Ok(settled) => results.extend(settled.into_iter().map(Ok)),
             Err(error) => results.extend(std::iter::repeat_n(Err(error), count)),
@@ -216,9 +220,6 @@ impl<'a> Settler<'a> {
             add(count, call.await);
         }
         add(deferrals.len(), deferring.await);
-        for call in snoozes {
-            results.push(call.await);
-        }
         for call in nacks {
             results.push(call.await);
         }
@@ -332,14 +333,15 @@ async fn defer_all(
 /// A cluster below feature level 11 can delay a message only by a nack.
 async fn snooze(
     queue: &Queue,
-    handle: Handle,
-    delay: Duration,
-    holds_tenant: bool,
+    &Held { id, attempt, ref lease, .. }: &Held,
+    (delay, holds_tenant): (Duration, bool),
+    options: &WorkOptions,
 ) -> Result<Settled, QueueError> {
-    let delay_millis = millis(delay).clamp(1, LEASE_MILLIS_MAX);
+    let (handle, delay_millis) = (lease.handle, millis(delay).clamp(1, LEASE_MILLIS_MAX));
     match queue.settle(&[(handle, Settlement::Snooze { delay_millis, holds_tenant })]).await {
         Err(QueueError::TooOld) => {
             let reason = "it was snoozed, which counts as a failure below feature level 11";
+            options.report(&WorkEvent::Failed { id, attempt, reason: reason.to_owned() });
             nack(queue, handle, reason, Some(Duration::from_millis(delay_millis))).await
         }
         answer => Ok(answer?[0]),

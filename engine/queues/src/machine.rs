@@ -477,8 +477,11 @@ impl StateMachine for Queues {
     /// delivered and became available again counts as new.
     fn first_ready(&self, query: &[u8]) -> Option<u64> {
         let Ok(Query::Available { queue }) = Query::decode(query) else { return None };
-        let slot = self.state.queues[self.state.find_ready(&queue)?]
-            .next_to_deliver(&self.state.messages, &mut None)?;
+        let slot = self.state.queues[self.state.find_ready(&queue)?].next_to_deliver(
+            &self.state.messages,
+            &mut None,
+            self.state.now,
+        )?;
         let Position { index, offset } = self.state.messages.receipt(slot).position;
         let deliveries = self.state.messages.deliveries(slot);
         let numbers = [index.0, u64::from(offset), u64::from(deliveries)];

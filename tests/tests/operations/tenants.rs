@@ -248,3 +248,60 @@ fn behind_a_million_messages_of_one_tenant_the_next_receive_has_that_of_another(
         assert_eq!(watch == WatchOutcome::Ready, limit.is_none());
     }
 }
+
+#[test]
+fn at_the_queues_rate_a_tenant_with_a_long_job_still_gets_its_turns() {
+    let mut it = Subject::with(|it| it.rate = Some(Rate::per_second(10)));
+    it.send_for("aaabbb");
+    it.receive(1);
+    let mut next = |pause| {
+        it.queues.wait(pause);
+        let (numbers, held, _) = it.receive(1);
+        it.settle(held[0], Settlement::Acknowledge);
+        numbers[0]
+    };
+    assert_eq!([next(100), next(100), next(100), next(300)], [3, 1, 4, 5]);
+}
+
+#[test]
+fn a_transaction_resumes_an_expired_lease_of_each_tenant() {
+    let mut it = Subject::with(|it| it.tenant_concurrency = Some(1));
+    it.send_for("ab");
+    let held = it.receive(9).1;
+    it.queues.wait(LEASE);
+    let mut both = Transaction::default();
+    both.settle
+        .extend(held.iter().map(|it| ("q".into(), *it, Settlement::Extend { lease_millis: 9 })));
+    let mut bytes = Vec::new();
+    both.encode_into(&mut bytes);
+    assert_eq!(Outcome::of(&it.queues.feeder.apply(&bytes)), Some(Outcome::Committed(Vec::new())));
+}
+
+#[test]
+fn a_snooze_is_named_when_its_message_expires_and_shown_after_that() {
+    let mut it = Subject::with(|_| ());
+    it.send_as("a", plain().ttl(std::time::Duration::from_millis(100)));
+    let held = it.receive(1).1[0];
+    it.settle(held, snooze(5_000, true));
+    it.queues.wait(100);
+    let dropped = Inquiry::Dropped { queue: "q".into(), filter: Box::default(), max: 9 };
+    it.act("q", Action::Touch);
+    let Outcome::Dropped(page) = it.inquire(&dropped) else { panic!() };
+    assert_eq!(page.messages[0].last_error, Some(FailureCause::HeldBack(HeldBy::Snooze)));
+    let Outcome::Tenants(page) =
+        it.inquire(&Inquiry::Tenants { queue: "q".into(), from: "a".into(), max: 1 })
+    else {
+        panic!()
+    };
+    assert_eq!(page.tenants[0].held_back.map(|it| it.by), Some(HeldBy::TenantSnooze));
+}
+
+#[test]
+fn a_queue_with_a_tenants_own_limits_cannot_become_grouped() {
+    let mut it = Subject::with(|_| ());
+    it.limit("a", TenantLimits::default().concurrency(0));
+    let group = Action::Update(settings(|it| it.grouped = true));
+    assert_eq!(it.act("q", group.clone()), Outcome::Refused(Refusal::TenantInGroups));
+    it.limit("a", TenantLimits::default());
+    assert_eq!(it.act("q", group), Outcome::Done);
+}

@@ -336,6 +336,16 @@ impl<'a> Pool<'a> {
         }
     }
 
+    /// Gives back those calls that have not started.
+    pub(super) fn give_back(&mut self, is_meant: impl Fn(u64) -> bool) {
+        let (meant, others) = self.waiting.iter().partition(|it| is_meant(**it));
+        self.waiting = others;
+        for number in meant {
+            self.calls.remove(&number);
+            self.effects.push(Effect::Settle(number, Verdict::Return));
+        }
+    }
+
     /// A call that goes on regardless is ended with its lease.
     pub(super) fn on_cancelled(&mut self, number: u64) {
         if let Some(at) = self.waiting.iter().position(|it| *it == number) {

@@ -4,7 +4,7 @@ use super::app::{App, PoolOptions, Subscriber};
 use super::marks::Problem;
 use super::metrics::Counted;
 use super::pool::{Effect, Pool};
-use super::port::{Call, Command, Event, Output, Port, Severity, Status};
+use super::port::{Call, Command, Event, Outcome, Output, Port, Severity, Status};
 use super::reconcile::{Observations, Reconciler};
 use crate::api::Client;
 use crate::error::{ErrorKind, QueueError};
@@ -231,6 +231,9 @@ impl<'a> Driver<'a> {
                 self.results.extend(self.jobs.contains_key(&call).then_some((call, result)));
             }
             Event::Finished(process, end, outputs) => {
+                if let Outcome::Snoozed(_, true) = end.outcome {
+                    self.give_back_calls_of_tenant(end.call);
+                }
                 self.pool.on_finished(now, process, end, !outputs.is_empty());
                 self.outputs = outputs;
                 self.perform_effects();
@@ -248,6 +251,16 @@ impl<'a> Driver<'a> {
                 let _awaited = reply.send(Status { problem, metrics: self.pool.metrics() });
             }
         }
+    }
+
+    /// The cluster cannot hold back the calls that were received ahead.
+    fn give_back_calls_of_tenant(&mut self, call: u64) {
+        let Some((source, job)) = self.jobs.get(&call) else { return };
+        let tenant = job.delivery.message.tenant();
+        self.pool.give_back(|number| {
+            let (its_source, it) = &self.jobs[&number];
+            its_source == source && (tenant.is_none() || it.delivery.message.tenant() == tenant)
+        });
     }
 
     fn on_job(&mut self, source: usize, job: Job) {

@@ -81,6 +81,11 @@ impl Rate {
         Hlc::from_millis(ticks.div_ceil(TICKS_PER_MILLI))
     }
 
+    /// Like [`is_binding`](Self::is_binding), at a moment when a delivery is allowed.
+    pub(crate) fn is_bottleneck(self, debt_end: Hlc, now: Hlc) -> bool {
+        self.is_binding(Hlc(debt_end.0.saturating_add(self.interval())), now)
+    }
+
     /// Whether more than half of the burst is used up. A busy limit allows single deliveries for moments only.
     pub(crate) fn is_binding(self, debt_end: Hlc, now: Hlc) -> bool {
         2 * self.allowance(debt_end, now) < u64::from(self.burst)

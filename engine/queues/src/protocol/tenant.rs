@@ -56,7 +56,7 @@ impl TenantLimits {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum HeldBy {
-    /// A consumer has snoozed the whole queue.
+    /// A consumer has snoozed the whole queue, or the message that has expired.
     Snooze,
     /// The queue's limit on leases.
     Concurrency,

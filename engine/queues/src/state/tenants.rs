@@ -123,6 +123,27 @@ fn head_of(available: &BTreeMap<(u64, Reverse<u8>, Position), Slot>, id: u64) ->
     first.filter(|(key, _)| key.0 == id).map(|(_, slot)| *slot)
 }
 
+/// The first of those with fewer than `leases_max`. Unless `counts_leases`, it takes a step for each number of leases.
+fn first_below(
+    all: &BTreeMap<(Rank, u64), Slot>,
+    leases_max: u64,
+    counts_leases: bool,
+) -> Option<(Rank, Slot)> {
+    let from = |rank| all.range((rank, 0)..).next().map(|(key, head)| (key.0, *head));
+    let mut first = from((Reverse(u8::MAX), 0, 0))?;
+    while first.0.1 >= leases_max {
+        first = from((first.0.0, u64::MAX, 0))?;
+    }
+    if counts_leases {
+        return Some(first);
+    }
+    let next = |&((priority, leased, _), _): &(Rank, Slot)| {
+        from((priority, leased + 1, 0)).filter(|(it, _)| it.0 == priority && it.1 < leases_max)
+    };
+    let firsts = core::iter::successors(Some(first), next);
+    firsts.map(|((priority, _, turn), head)| ((priority, 0, turn), head)).min()
+}
+
 impl Tenants {
     pub(crate) fn is_empty(&self) -> bool {
         self.by_name.is_empty()
@@ -141,17 +162,16 @@ impl Tenants {
         self.available.len() as u64
     }
 
-    /// The head of the first tenant that is within its limits.
-    pub(crate) fn first_eligible(&self, concurrency: Option<u32>) -> Option<(Rank, Slot)> {
+    /// The head of the first tenant that is within its limits. Unless `counts_leases`, all rank as if they had none.
+    pub(crate) fn first_eligible(
+        &self,
+        concurrency: Option<u32>,
+        counts_leases: bool,
+    ) -> Option<(Rank, Slot)> {
         let Listings { by_default, by_own_limit, .. } = &self.listings;
-        let mut first = by_default.first_key_value();
-        while let Some((&((priority, leased, _), _), _)) = first
-            && concurrency.is_some_and(|max| leased >= max.into())
-        {
-            first = by_default.range(((priority, u64::MAX, 0), 0)..).next();
-        }
-        let both = first.into_iter().chain(by_own_limit.first_key_value());
-        both.map(|((rank, _), head)| (*rank, *head)).min()
+        let by_default =
+            first_below(by_default, concurrency.map_or(u64::MAX, u64::from), counts_leases);
+        by_default.into_iter().chain(first_below(by_own_limit, u64::MAX, counts_leases)).min()
     }
 
     /// The first available message without a tenant, given the first of all.

@@ -57,12 +57,13 @@ impl State {
         }
     }
 
-    /// Whether leasing this message anew would exceed a limit, if `others` were leased first.
-    pub(super) fn exceeds_concurrency(&self, slot: Slot, others: u64) -> bool {
+    /// Whether leasing this message anew would exceed a limit, after further leases in its queue and of its tenant.
+    pub(super) fn exceeds_concurrency(&self, slot: Slot, [of_queue, of_tenant]: [u64; 2]) -> bool {
         let queue = &self.queues[self.messages[slot].queue];
         let tenant = queue.tenant_of(&self.messages, slot);
-        let free = queue.free_leases().min(tenant.map_or(u64::MAX, |it| queue.free_leases_of(it)));
-        self.messages[slot].state() != MessageState::Leased && free <= others
+        let is_full = queue.free_leases() <= of_queue
+            || tenant.is_some_and(|it| queue.free_leases_of(it) <= of_tenant);
+        self.messages[slot].state() != MessageState::Leased && is_full
     }
 
     /// Until when a tenant's rate or snooze holds it, if one does now.

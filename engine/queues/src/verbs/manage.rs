@@ -74,7 +74,9 @@ impl State {
         }
         let old = queue.meta.settings.clone().unwrap_or_default();
         settings.inherit_omitted_settings(&old, resets);
-        if settings.limits_tenants_of_groups() {
+        if settings.limits_tenants_of_groups()
+            || settings.grouped && !queue.overrides.all().is_empty()
+        {
             return Err(Refusal::TenantInGroups);
         }
         let was_paused = old.paused;

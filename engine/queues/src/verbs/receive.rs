@@ -71,7 +71,7 @@ impl State {
         let max = self.allowed_deliveries(queue, max, mode);
         let count = self.queues[queue].ready_count().min(u64::from(max));
         let may_expire = self.queues[queue].urgency.has_expiring();
-        let first = || self.queues[queue].next_to_deliver(&self.messages, &mut None);
+        let first = || self.queues[queue].next_to_deliver(&self.messages, &mut None, self.now);
         if count == 0 || may_expire && first().is_some_and(|slot| self.is_expired(slot)) {
             return;
         }
@@ -85,7 +85,9 @@ impl State {
         *deliveries = Vec::with_capacity(count as usize);
         let (mut bytes, mut last) = (0, None);
         let has_tenants = self.queues[queue].tenants.is_some();
-        while let Some(slot) = self.queues[queue].next_to_deliver(&self.messages, &mut last) {
+        while let Some(slot) =
+            self.queues[queue].next_to_deliver(&self.messages, &mut last, self.now)
+        {
             let message = &self.messages[slot];
             bytes += message.len as usize;
             let is_full = self.is_delivery_full(bytes) && !deliveries.is_empty();

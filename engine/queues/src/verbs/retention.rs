@@ -11,6 +11,7 @@
 use crate::protocol::dropped::DropCause;
 use crate::protocol::failure::FailureCause;
 use crate::protocol::settings::Retention;
+use crate::protocol::tenant::HeldBy;
 use crate::state::State;
 use crate::state::drops::DropDeadline;
 use crate::state::queue::Queue;
@@ -258,7 +259,8 @@ impl State {
         if expired.and(self.messages.urgency(slot)).is_some_and(|it| self.is_ttl_suspended(it)) {
             return self.hide_expired(slot);
         }
-        let held_back = self.held_back(slot).map(|it| FailureCause::HeldBack(it.by));
+        let snooze = self.is_snoozed(slot).then_some(HeldBy::Snooze);
+        let held_back = self.held_back(slot).map(|it| it.by).or(snooze).map(FailureCause::HeldBack);
         if is_moved {
             self.prepare_state_change(slot);
             return self.dead_letter(slot, held_back.unwrap_or(FailureCause::Expired));

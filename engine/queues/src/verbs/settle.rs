@@ -186,7 +186,7 @@ impl State {
         let is_grouped = self.queues[self.messages[slot].queue].groups.is_some();
         let token = match settlement {
             _ if settlement.is_extension()
-                && (self.is_cancelling(slot) || self.exceeds_concurrency(slot, 0)) =>
+                && (self.is_cancelling(slot) || self.exceeds_concurrency(slot, [0; 2])) =>
             {
                 return Err(Settled::Expired);
             }

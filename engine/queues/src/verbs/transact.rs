@@ -12,7 +12,7 @@ use crate::state::{CommandPauseState, State};
 use crate::store::message::{MessageState, Slot};
 use crate::verbs::admit::Credit;
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use engine::ids::Position;
 use engine::limits::bounds::{COMMAND_WORK_MAX, ENTRY_WORK_MAX, FREED_PER_STEP_MAX};
@@ -117,12 +117,18 @@ impl State {
 
     /// The messages that the transaction settles.
     fn check_settlements(&self, transaction: &TransactionView<'_>) -> Result<Vec<Slot>, Refusal> {
-        let (mut seen, mut resumed) = (BTreeSet::new(), 0);
-        // Leases that have ended count again if they are extended, perhaps all against one limit.
+        let (mut seen, mut resumed) = (BTreeSet::new(), BTreeMap::new());
+        // Leases that have ended count again if they are extended.
         let mut fits = |slot: Slot, how: Settlement| {
-            let resumes = how.is_extension() && self.messages[slot].state() != MessageState::Leased;
-            resumed += u64::from(resumes);
-            !resumes || !self.exceeds_concurrency(slot, resumed - 1)
+            if !how.is_extension() || self.messages[slot].state() == MessageState::Leased {
+                return true;
+            }
+            let scopes = [None, Some(self.messages.tenant(slot))];
+            let earlier = scopes.map(|scope| {
+                let count = resumed.entry((self.messages[slot].queue, scope)).or_insert(0);
+                core::mem::replace(count, *count + 1)
+            });
+            !self.exceeds_concurrency(slot, earlier)
         };
         let each =
             (0..).zip(&transaction.settle).map(|(ordinal, &(queue, lease, settlement))| match self

@@ -6,16 +6,21 @@ use crate::tenant_forms::describe_hold;
 use client::{Client, HeldBack, HeldBy, QueueInfo};
 use server::shell::quoted;
 
-/// Each takes a query.
+/// Each takes two queries.
 const QUEUES_MAX: usize = 1_000;
 
-/// Judges each queue by its oldest available message.
+/// Judges each queue by its oldest available message, and by as many tenants as one read shows to this user.
 pub async fn limit_findings(client: &Client, all: &[QueueInfo], now_millis: u64) -> Vec<Finding> {
     let mut found = Vec::new();
     for queue in all.iter().filter(|it| it.available > 0).take(QUEUES_MAX) {
-        if let Ok(Some(held)) = client.queue(&queue.name).held_back().await {
-            found.extend(finding(queue, held, now_millis));
-        }
+        let it = client.queue(&queue.name);
+        let (oldest, page) = tokio::join!(biased; it.held_back(), it.tenant_page(None, u32::MAX));
+        let of_tenants = page.unwrap_or_default().tenants.into_iter().filter_map(|it| it.held_back);
+        let holds =
+            oldest.ok().flatten().into_iter().chain(of_tenants).filter(|it| it.messages > 0);
+        found.extend(
+            holds.filter_map(|it| finding(queue, it, now_millis)).min_by_key(|it| it.urgency),
+        );
     }
     found
 }

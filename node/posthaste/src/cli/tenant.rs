@@ -56,8 +56,11 @@ pub(super) async fn run(client: &Client, command: TenantCommand, printer: Printe
         }
         TenantCommand::Wake { queue, tenant } => {
             client.queue(&queue).wake(tenant.as_deref()).await?;
-            let of = tenant.as_ref().map(|it| format!("tenant `{it}` of ")).unwrap_or_default();
-            let text = escape(format!("{of}queue `{queue}` is not snoozed").as_bytes());
+            let text = match &tenant {
+                Some(name) => format!("tenant `{name}` of queue `{queue}` is awake"),
+                None => format!("queue `{queue}` is awake; a snoozed tenant is woken by its name"),
+            };
+            let text = escape(text.as_bytes());
             Ok(printer.print_result(&json!({"queue": queue, "tenant": tenant}), &text)?)
         }
     }

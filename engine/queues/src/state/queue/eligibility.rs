@@ -24,7 +24,7 @@ impl Queue {
     #[inline(never)]
     fn are_all_held(&self, tenants: &Tenants) -> bool {
         tenants.available() == self.available
-            && tenants.first_eligible(self.meta.tenant_concurrency()).is_none()
+            && tenants.first_eligible(self.meta.tenant_concurrency(), true).is_none()
     }
 
     /// How many further leases the queue's own limit allows.
@@ -40,23 +40,28 @@ impl Queue {
         &self,
         messages: &Messages,
         last: &mut Option<GroupMemberKey>,
+        now: Hlc,
     ) -> Option<Slot> {
         match (&self.groups, &self.tenants) {
             (None, None) => self.urgency.first_by_priority().or_else(|| self.first_available()),
             (Some(groups), _) => groups.next_to_deliver(messages, last),
-            (None, Some(tenants)) => self.next_in_turn(messages, tenants),
+            (None, Some(tenants)) => self.next_in_turn(messages, tenants, now),
         }
     }
 
     /// The messages without a tenant take turns like one tenant without limits.
     #[inline(never)]
-    fn next_in_turn(&self, messages: &Messages, tenants: &Tenants) -> Option<Slot> {
+    fn next_in_turn(&self, messages: &Messages, tenants: &Tenants, now: Hlc) -> Option<Slot> {
+        // While deliveries are scarcer than workers, a tenant with quick jobs would always have the fewest leases.
+        let counts_leases =
+            !self.meta.rate().is_some_and(|it| it.is_bottleneck(self.pace.debt_end, now));
         let by_place = || tenants.first_without_tenant(messages, self.first_available()?);
         let without_tenant = self.urgency.first_by_priority().or_else(by_place).map(|slot| {
             let priority = Reverse(messages.urgency(slot).map_or(0, |it| it.priority));
-            ((priority, self.leased - tenants.leased, self.pace.turn_without_tenant), slot)
+            let leased = if counts_leases { self.leased - tenants.leased } else { 0 };
+            ((priority, leased, self.pace.turn_without_tenant), slot)
         });
-        let eligible = tenants.first_eligible(self.meta.tenant_concurrency());
+        let eligible = tenants.first_eligible(self.meta.tenant_concurrency(), counts_leases);
         without_tenant.into_iter().chain(eligible).min().map(|(_, slot)| slot)
     }
 

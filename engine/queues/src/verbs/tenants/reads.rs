@@ -18,7 +18,9 @@ impl State {
         let with_messages = queue.tenants.iter().flat_map(|it| it.names_from(start));
         let with_limits = queue.overrides.all().range::<str, _>((start, Bound::Unbounded));
         let names = with_messages.take(max + 1).chain(with_limits.take(max + 1).map(|it| it.0));
-        let names = BTreeSet::from_iter(names);
+        // Snoozes are not stored by name, so only a tenant that is asked for shows one without a message.
+        let snoozed = (self.tenant_snoozed_until(id, from) > self.now).then(|| from.into());
+        let names = BTreeSet::from_iter(names.chain(&snoozed));
         let tenants = Vec::from_iter(names.iter().take(max).map(|name| {
             self.messages.work.charge_with_limit(1, 1);
             let tenant = queue.tenant(name);

@@ -269,8 +269,9 @@ impl QueueModel {
         let planned =
             Vec::from_iter(planned.map(|it| (!has_tenants).then_some(it.receipt.position)));
         let (mut handouts, mut bytes, mut lease) = (Vec::new(), 0, None);
+        let counts_leases = !self.is_at_its_rate(queue);
         for position in planned {
-            let next = self.next_within_limits(queue, position);
+            let next = self.next_within_limits(queue, position, counts_leases);
             let Some(message) = next.filter(|it| !self.has_expired(it)) else { break };
             let QueuedMessage { receipt: Receipt { position, stamp, .. }, len, attempts, .. } =
                 *message;

@@ -47,6 +47,9 @@ impl QueueModel {
             return Err(Refusal::NotEmpty);
         }
         check_tenant_limits(settings)?;
+        if settings.grouped && !self.queues[queue].tenants.overrides.is_empty() {
+            return Err(Refusal::TenantInGroups);
+        }
         if let Some(dead_letter) = &settings.retention.dead_letter
             && Some(dead_letter) != before.retention.dead_letter.as_ref()
         {

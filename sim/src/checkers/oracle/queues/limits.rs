@@ -168,10 +168,13 @@ impl QueueModel {
         &self,
         queue: QueueNumber,
         at: Position,
-        others: u64,
+        others: &[(QueueNumber, Position)],
     ) -> bool {
         let (it, tenant) = (&self.queues[queue], self.tenant_at(queue, at));
-        let fits = it.has_free_lease(None, others) && it.has_free_lease(tenant.as_deref(), others);
+        let others = others.iter().filter(|it| it.0 == queue);
+        let own = others.clone().filter(|it| self.tenant_at(queue, it.1) == tenant).count() as u64;
+        let fits = it.has_free_lease(None, others.count() as u64)
+            && it.has_free_lease(tenant.as_deref(), own);
         !fits && !self.is_leased(queue, at)
     }
 
@@ -255,23 +258,36 @@ impl QueueModel {
         Ok(())
     }
 
+    /// Whether deliveries run at the queue's rate, so that tenants take turns whatever their leases.
+    pub(super) fn is_at_its_rate(&self, queue: QueueNumber) -> bool {
+        let (_, rate) = self.pace_of(queue, None);
+        rate.is_some_and(|(rate, end)| self.is_half_used((rate, Hlc(end.0 + interval(rate)))))
+    }
+
+    fn is_half_used(&self, (rate, end): (Rate, Hlc)) -> bool {
+        allowed_at(rate, end, u64::from(rate.burst).div_ceil(2)) > Some(self.now)
+    }
+
     /// The message that a receive gets next: the `planned` one, or else the next in turn.
     pub(super) fn next_within_limits(
         &self,
         queue: QueueNumber,
         planned: Option<Position>,
+        counts_leases: bool,
     ) -> Option<&QueuedMessage> {
         let it = Some(&self.queues[queue]).filter(|it| it.is_open())?;
         match planned {
             Some(position) => self.message(queue, position),
-            None => it.next_in_turn(),
+            None => it.next_in_turn(counts_leases),
         }
     }
 
     pub(super) fn message_held_by(&self, queue: QueueNumber, it: &QueuedMessage) -> Option<HeldBy> {
         let tenant = self.queues[queue].tenant_of(it);
         let own = tenant.and_then(|name| self.held_by(queue, Some(name)));
-        own.or_else(|| self.held_by(queue, None)).filter(|_| it.holder == HoldState::Nobody)
+        own.or_else(|| self.held_by(queue, None))
+            .filter(|_| it.holder == HoldState::Nobody)
+            .or(it.is_snoozed.then_some(HeldBy::Snooze))
     }
 
     /// What holds back a tenant, or the whole queue.
@@ -290,13 +306,10 @@ impl QueueModel {
                 [HeldBy::Snooze, HeldBy::Concurrency, HeldBy::Rate],
             ),
         };
-        let is_half_used = |(rate, end): (Rate, Hlc)| {
-            allowed_at(rate, end, u64::from(rate.burst).div_ceil(2)) > Some(self.now)
-        };
         let reasons = [
             (snoozed_until > self.now, snooze),
             (available > 0 && !it.has_free_lease(tenant, 0), concurrency),
-            (available > 0 && rate.is_some_and(|it| is_held || is_half_used(it)), by_rate),
+            (available > 0 && rate.is_some_and(|it| is_held || self.is_half_used(it)), by_rate),
         ];
         reasons.into_iter().find(|it| it.0).map(|it| it.1)
     }

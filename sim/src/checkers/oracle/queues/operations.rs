@@ -404,7 +404,7 @@ impl QueueModel {
             matches!(how, Settlement::Return | Settlement::Defer { .. }) && message.is_seen;
         let may_not_extend = || {
             self.is_cancelling(queue, held.position)
-                || self.exceeds_concurrency(queue, held.position, 0)
+                || self.exceeds_concurrency(queue, held.position, &[])
         };
         let is_too_late = is_too_late || is_extension(how) && may_not_extend();
         last.filter(|last| (takes_any || *last == held.token) && !is_too_late)

@@ -113,7 +113,7 @@ impl QueueModel {
             Some(queue)
                 if queue.settings.concurrency.is_some() || !queue.tenants.counts.is_empty() =>
             {
-                queue.next_in_turn().is_some().into()
+                queue.next_in_turn(true).is_some().into()
             }
             Some(queue) if queue.settings.grouped => queue.ready.len() as u64,
             Some(queue) => queue.counts.available,

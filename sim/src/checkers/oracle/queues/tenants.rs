@@ -75,7 +75,7 @@ impl Queue {
 
     /// Among the available messages whose tenants are within their limits: the highest priority, the fewest leases, the
     /// earliest turn, the first place.
-    pub(super) fn next_in_turn(&self) -> Option<&QueuedMessage> {
+    pub(super) fn next_in_turn(&self, counts_leases: bool) -> Option<&QueuedMessage> {
         let Tenants { counts, turns, turn_without_tenant, .. } = &self.tenants;
         let others = self.counts.leased - counts.values().map(|it| it.leased).sum::<u64>();
         let standing = |message: &QueuedMessage| {
@@ -84,7 +84,13 @@ impl Queue {
             self.has_free_lease(Some(name), 0).then_some((counts[name].leased, number))
         };
         let eligible = self.available().filter_map(|it| Some((it, standing(it)?)));
-        Some(eligible.min_by_key(|(it, standing)| (Reverse(it.priority), *standing))?.0)
+        Some(
+            eligible
+                .min_by_key(|(it, (leased, turn))| {
+                    (Reverse(it.priority), leased * u64::from(counts_leases), *turn)
+                })?
+                .0,
+        )
     }
 }
 

@@ -94,14 +94,13 @@ impl QueueModel {
 
     /// Makes all checks, and counts the work towards the entry's. Returns the route of each publish.
     fn check_transaction(&mut self, it: &Transaction) -> Result<Vec<Option<Route>>, Refused> {
-        let mut resumed = 0;
+        let mut resumed = Vec::new();
         for (at, (queue, held, how)) in it.settle.iter().enumerate() {
             let counts = |&queue: &QueueNumber| {
-                let (others, resumes) =
-                    (resumed, is_extension(*how) && !self.is_leased(queue, held.position));
-                resumed += u64::from(resumes);
-                self.lease_to_settle(queue, *held, *how).is_ok()
-                    && !(resumes && self.exceeds_concurrency(queue, held.position, others))
+                let resumes = is_extension(*how) && !self.is_leased(queue, held.position);
+                let fits = !(resumes && self.exceeds_concurrency(queue, held.position, &resumed));
+                resumed.extend(resumes.then_some((queue, held.position)));
+                self.lease_to_settle(queue, *held, *how).is_ok() && fits
             };
             let is_repeated = it.settle[..at].iter().any(|other| other.1.position == held.position);
             if is_repeated || !self.numbers.get(queue).is_some_and(counts) {
