@@ -31,6 +31,7 @@ from ._types import (
     SendOptions,
     Settled,
     SubscribeOptions,
+    Tenant,
     TenantInfo,
     TenantLimits,
     TopicDescription,
@@ -173,15 +174,15 @@ class AsyncQueue:
         """The tenants that have messages here, or limits of their own, ordered by name."""
         return await result_of(_native.Tenants(await self._queue()).all())
 
-    async def tenant(self, name: str) -> TenantInfo:
+    async def tenant(self, name: Tenant) -> TenantInfo:
         """A tenant's backlog and own limits, and what holds it back."""
         return await result_of(_native.Tenants(await self._queue()).describe(name))
 
-    async def limit_tenant(self, name: str, **limits: Unpack[TenantLimits]) -> TenantLimits:
+    async def limit_tenant(self, name: Tenant, **limits: Unpack[TenantLimits]) -> TenantLimits:
         """Changes the given limits of one tenant, and returns both. `None` removes one."""
         return await result_of(_native.Tenants(await self._queue()).limit(name, limits))
 
-    async def wake(self, tenant: str | None = None) -> None:
+    async def wake(self, tenant: Tenant | None = None) -> None:
         """Ends the snooze of a tenant, or that of the whole queue. The snoozed messages keep their delays."""
         await result_of(_native.Tenants(await self._queue()).wake(tenant))
 

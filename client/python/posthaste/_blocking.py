@@ -32,6 +32,7 @@ from ._types import (
     SendOptions,
     Settled,
     SubscribeOptions,
+    Tenant,
     TenantInfo,
     TenantLimits,
     TopicDescription,
@@ -265,15 +266,15 @@ class Queue:
         """The tenants that have messages here, or limits of their own, ordered by name."""
         return block_on(_native.Tenants(self._queue()).all())
 
-    def tenant(self, name: str) -> TenantInfo:
+    def tenant(self, name: Tenant) -> TenantInfo:
         """A tenant's backlog and own limits, and what holds it back."""
         return block_on(_native.Tenants(self._queue()).describe(name))
 
-    def limit_tenant(self, name: str, **limits: Unpack[TenantLimits]) -> TenantLimits:
+    def limit_tenant(self, name: Tenant, **limits: Unpack[TenantLimits]) -> TenantLimits:
         """Changes the given limits of one tenant, and returns both. `None` removes one."""
         return block_on(_native.Tenants(self._queue()).limit(name, limits))
 
-    def wake(self, tenant: str | None = None) -> None:
+    def wake(self, tenant: Tenant | None = None) -> None:
         """Ends the snooze of a tenant, or that of the whole queue. The snoozed messages keep their delays."""
         block_on(_native.Tenants(self._queue()).wake(tenant))
 

@@ -46,10 +46,14 @@ class Snooze(Exception):
 
     def __init__(self, delay: Duration, tenant: bool = False) -> None:
         super().__init__(delay, tenant)
+        if not isinstance(tenant, bool):
+            raise TypeError(f"Snooze takes tenant=True, for the tenant of its own message, and not {tenant!r}")
+        # As in the header Retry-After.
+        delay = int(delay) if isinstance(delay, str) and delay.strip().isdecimal() else delay
         # A delay that is computed from a date may have passed.
         has_passed = isinstance(delay, int | float) and delay < 0 or isinstance(delay, timedelta) and delay.days < 0
         self.seconds = 0 if has_passed else min(_native.seconds(delay), DELAY_SECONDS_MAX)
-        self.tenant = bool(tenant)
+        self.tenant = tenant
 
     def __str__(self) -> str:
         return f"for {self.seconds:g}s" + (", with its tenant" if self.tenant else "")

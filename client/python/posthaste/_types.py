@@ -3,6 +3,7 @@
 import json
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
+from enum import Enum
 from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 from uuid import UUID
 
@@ -10,6 +11,8 @@ Body: TypeAlias = bytes | bytearray | memoryview | str | dict[str, Any] | list[A
 """A string is sent as UTF-8, and a dictionary or list as JSON."""
 Duration: TypeAlias = float | timedelta | str
 """Seconds, a timedelta, or a string such as "5m"."""
+Tenant: TypeAlias = str | int | UUID | Enum
+"""The name of a tenant, or an id that stands for its text."""
 Settled: TypeAlias = Literal["done", "expired", "gone"]
 """The settlement took effect, the lease was lost, or the message has left the queue."""
 DropCause: TypeAlias = Literal[
@@ -19,6 +22,13 @@ JobState: TypeAlias = Literal["waiting", "delayed", "running", "completed", "fai
 
 # Consumers in other languages cannot parse NaN.
 encode_json = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode
+
+
+def tenant_name(tenant: object) -> str:
+    value = tenant.value if isinstance(tenant, Enum) else tenant
+    if isinstance(value, bool) or not isinstance(value, str | int | UUID):
+        raise TypeError(f"a tenant must be a str, an int, a UUID or an enum of these, not {type(value).__name__}")
+    return str(value)
 
 
 class SendOptions(TypedDict, total=False):
@@ -41,7 +51,7 @@ class SendOptions(TypedDict, total=False):
     ttl: Duration | None
     track: bool
     """Makes the message a job, whose record can be read, awaited and cancelled."""
-    tenant: str | None
+    tenant: Tenant | None
     """Whose message it is. A queue serves its tenants in turns; a grouped queue has none."""
 
 
@@ -271,7 +281,7 @@ class ScheduleOptions(TypedDict, total=False):
     priority: int
     ttl: Duration | None
     """Counted from the tick."""
-    tenant: str | None
+    tenant: Tenant | None
     track: bool
 
 

@@ -6,6 +6,7 @@ use gateway::schedule_forms::parse_date;
 use posthaste::QueueInfo;
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
+use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBool, PyDateTime, PyDelta, PyString};
 use serde_json::{Value, json};
 use server::quantities;
@@ -109,4 +110,17 @@ pub(crate) fn seconds(duration: Span) -> f64 {
 #[pyfunction]
 pub(crate) fn size(text: &str) -> Result<u64, Error> {
     Ok(text.parse::<quantities::Size>().map_err(Error::invalid)?.0)
+}
+
+/// The name of a tenant, which may be given as an id.
+pub(crate) struct Tenant(pub(crate) String);
+
+impl FromPyObject<'_, '_> for Tenant {
+    type Error = PyErr;
+
+    fn extract(value: Borrowed<'_, '_, PyAny>) -> PyResult<Self> {
+        static NAME: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+        let name = NAME.import(value.py(), "posthaste._types", "tenant_name")?;
+        name.call1((value,))?.extract().map(Self)
+    }
 }

@@ -1,7 +1,7 @@
 //! Messages to send, their receipts, and messages that were received.
 
 use crate::call::Output;
-use crate::convert::{Json, Span, in_range, unix_millis};
+use crate::convert::{Json, Span, Tenant, in_range, unix_millis};
 use crate::error::Error;
 use client::TASK_HEADER;
 use engine::limits::DELAY_MILLIS_MAX;
@@ -51,7 +51,7 @@ impl NewMessage {
         priority: i64,
         ttl: Option<Span>,
         track: bool,
-        tenant: Option<String>,
+        tenant: Option<Tenant>,
     ) -> PyResult<Self> {
         if key.is_none() && key_window.is_some() {
             return Err(Error::invalid("key_window needs a deduplication key; add key=").into());
@@ -81,7 +81,7 @@ impl NewMessage {
         options.key =
             key.map(|key| (key, key_window.map_or(KEY_WINDOW_MILLIS_DEFAULT, Span::millis)));
         options.ttl_millis = ttl.map(Span::millis);
-        let message = tenant.into_iter().fold(message, posthaste::NewMessage::tenant);
+        let message = tenant.into_iter().fold(message, |message, it| message.tenant(it.0));
         Ok(Self(subject.into_iter().fold(message, posthaste::NewMessage::subject), options))
     }
 }

@@ -1,7 +1,7 @@
 //! The calls on a schedule.
 
 use crate::call::{Call, Output};
-use crate::convert::{Json, Span, in_range};
+use crate::convert::{Json, Span, Tenant, in_range};
 use crate::error::Error;
 use crate::message::{encode_body, parse_headers};
 use crate::queue::Queue;
@@ -36,13 +36,13 @@ impl Schedule {
         priority: i64,
         ttl: Option<Span>,
         track: bool,
-        tenant: Option<String>,
+        tenant: Option<Tenant>,
     ) -> PyResult<Call> {
         let mut it = ScheduleSettings::new(cron).time_zone(tz).body(encode_body(body)?);
         it.catch_up_millis = catch_up.map_or(it.catch_up_millis, Span::millis);
         it.headers = headers.map(parse_headers).transpose()?.unwrap_or_default();
         (it.group, it.ttl_millis, it.track) = (group, ttl.map(Span::millis), track);
-        it.tenant = tenant;
+        it.tenant = tenant.map(|it| it.0);
         it.priority = in_range("priority", priority, 0, 255)?;
         Ok(self.call(async |schedule| Ok(schedule.set(it).await?))?)
     }

@@ -50,7 +50,7 @@ def test_a_call_gets_its_tenant_from_an_argument_an_option_or_a_hook(client):
     @app.around_send
     @contextlib.contextmanager
     def hook(call):
-        call.tenant = "hooked" if call.args[0] == 9 else call.tenant
+        call.tenant = 2**70 if call.args[0] == 9 else call.tenant
         yield
 
     seen = []
@@ -61,9 +61,9 @@ def test_a_call_gets_its_tenant_from_an_argument_an_option_or_a_hook(client):
     sync.send(9)
     app.send_many([sync.prepare(1, "prepared")])
     assert sync.send(1, None).record()["tenant"] is None
-    assert [it["tenant"] for it in client.queue("default").tenants()] == ["17", "a", "chosen", "default", "hooked", "prepared"]
+    assert [it["tenant"] for it in client.queue("default").tenants()] == [str(2**70), "17", "a", "chosen", "default", "prepared"]
     testing.run_tasks(app)
-    assert set(seen) == {"17", "a", "chosen", "default", "hooked", "prepared", None}
+    assert set(seen) == {"17", "a", "chosen", "default", str(2**70), "prepared", None}
     with pytest.raises(TypeError, match="`shop` is the tenant"):
         sync.send(1, [])
     with pytest.raises(posthaste.InvalidArgumentError, match="has no `acme`"):
@@ -97,6 +97,27 @@ def test_calls_that_were_received_ahead_do_not_start_once_their_tenant_is_snooze
     assert counts(queue)[2] <= 4
 
 
+def test_a_tenant_whose_calls_keep_failing_does_not_delay_another(queue, worker):
+    def call(code, tenant):
+        return posthaste.NewMessage({"args": [code]}, headers={"task": "slow"}, tenant=tenant)
+
+    queue.send_many([call("time.sleep(1); 1 / 0", "broken")] * 300)
+    running = worker(more='app.task(run, name="slow", queue="jobs", retries=0)')
+    running.expect('of tenant "broken" in a row')
+    for number in range(5):
+        queue.send_many([call(f"print('sound', {number}, flush=True)", "sound")])
+        running.expect(f"sound {number}")
+    assert queue.tenant("broken")["delayed"] > 0 and running.output().count("ZeroDivisionError: ") < 20
+
+
+def test_a_call_with_a_tenant_stays_under_its_limits_whatever_its_priority(client):
+    app = posthaste.App()
+    app._has_low_priorities = True
+    task = app.task(lambda: None, name="export").options(queue="default.low", priority=99)
+    assert [task.options(tenant=it).send().queue for it in ("acme", None)] == ["default", "default.low"]
+    assert client.queue("default").details(client.queue("default").browse()[0])["priority"] == 0
+
+
 @in_event_loop
 async def test_handlers_and_receivers_snooze_and_limits_are_changed_one_by_one(client):
     async with posthaste.connect() as other:
@@ -121,7 +142,11 @@ async def test_handlers_and_receivers_snooze_and_limits_are_changed_one_by_one(c
         assert [(it["delayed"], it["held_back"]) for it in await queue.tenants()] == [(1, None)]
         with pytest.raises(TypeError, match="concurrency, rate$"):
             await queue.limit_tenant("acme", tags={})
-    assert posthaste.Snooze(-1).seconds == 0
+    assert [posthaste.Snooze(it).seconds for it in (-1, "120")] == [0, 120]
+    with pytest.raises(TypeError, match="tenant=True"):
+        posthaste.Snooze(1, tenant="acme")
+    client.queue("ids").send("x", tenant=17)
+    assert client.queue("ids").tenant(17)["available"] == 1
 
 
 def test_the_manuals_task_snoozes(client, tmp_path):

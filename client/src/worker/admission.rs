@@ -2,7 +2,7 @@
 //!
 //! A job's *kind* is its header `task`. Two rules refuse a job, which is then deferred, so that those behind it are
 //! delivered: a kind that keeps failing is *throttled*, and one that may hang leaves a *reserve* of slots to the others.
-//! Neither excuses a failure, or refuses for ever. Next: `throttle` and `tasks::pool`, which ask.
+//! A tenant's failures throttle only that tenant. Neither rule excuses a failure, or refuses for ever. Next: `throttle` and `tasks::pool`, which ask.
 
 use engine::ids::MessageId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,12 +28,15 @@ const DEFERRAL_MAX: Duration = Duration::from_secs(5 * 60);
 const DEFERRAL_SPACING: Duration = Duration::from_millis(50);
 /// Further kinds share the rules of jobs without a kind.
 const KINDS_MAX: usize = 1_024;
+/// Beyond this many failing or deferred tenants, a kind forgets the one that it has seen least recently.
+const TENANTS_MAX: usize = 1_024;
 
 /// A job that could start.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Candidate<'a> {
     /// Empty if it has none.
     pub(super) kind: &'a str,
+    pub(super) tenant: Option<&'a str>,
     /// Whether this is its first attempt, and a failure would not be its last.
     pub(super) is_first_of_several: bool,
     /// Whether its start would leave less than the reserve free; see [`needs_reserve`].
@@ -57,6 +60,7 @@ pub(super) enum Decision {
 #[derive(Debug)]
 pub(super) struct Ticket {
     kind: Arc<str>,
+    tenant: Option<Arc<str>>,
     start: (Duration, u64),
 }
 
@@ -76,7 +80,7 @@ pub(super) enum Ending {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Change {
-    Throttled { kind: Arc<str>, failures: usize, interval_max: Duration },
+    Throttled { kind: Arc<str>, tenant: Option<Arc<str>>, failures: usize, interval_max: Duration },
     Recovered { kind: Arc<str> },
 }
 
@@ -87,6 +91,8 @@ pub(super) struct Admission {
     expects_several: bool,
     started: u64,
     running: usize,
+    /// When the last deferred message comes back.
+    deferred_until: Option<Duration>,
 }
 
 #[derive(Default, Debug)]
@@ -97,20 +103,34 @@ struct Kind {
     /// The first and the last start since it was last idle for long.
     activity: Option<(Duration, Duration)>,
     wants_reserve_since: Option<Duration>,
+    /// That of its jobs without a tenant. Each tenant that fails counts in it like one message that fails at once.
+    trouble: Trouble,
+    tenants: BTreeMap<Arc<str>, Trouble>,
+}
+
+#[derive(Default, Debug)]
+struct Trouble {
     streak: Streak,
     /// Since when its messages are deferred, and when the last of them comes back.
     deferrals: Option<(Duration, Duration)>,
+    seen_at: Duration,
 }
 
 /// The failures since the last success.
 #[derive(Default, Debug)]
 struct Streak {
     /// At most [`FAILED_MESSAGES_MIN`].
-    failed: BTreeSet<MessageId>,
+    failed: BTreeSet<Culprit>,
     cost: Duration,
     /// Until then the kind pays for its last failure.
     rests_until: Duration,
     probes: Option<Probes>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Culprit {
+    Message(MessageId),
+    Tenant(Arc<str>),
 }
 
 /// While a kind is throttled, one job runs for each interval.
@@ -131,19 +151,23 @@ impl Admission {
     }
 
     pub(super) fn is_throttled(&self, kind: &str) -> bool {
-        self.kinds.get(kind).is_some_and(|it| it.streak.probes.is_some())
+        self.kinds.get(kind).is_some_and(|it| {
+            it.tenants.values().chain([&it.trouble]).any(|it| it.streak.probes.is_some())
+        })
     }
 
     pub(super) fn decide(&mut self, now: Duration, job: Candidate<'_>) -> Decision {
         let name = self.key(now, job.kind);
-        let kind = &self.kinds[&name];
-        let is_probe = kind.streak.probes.is_some_and(|it| now >= it.since + it.interval);
-        // Each message gets a first attempt, since it may be the sound one.
-        let is_cheap = name.is_empty()
-            || kind.streak.cost < COSTLY
-            || kind.running.is_empty() && now >= kind.streak.rests_until;
-        let is_exempt = job.is_first_of_several && is_cheap;
-        if kind.streak.probes.is_some() && !is_probe && !is_exempt {
+        let kind = self.kind_mut(&name);
+        let is_idle = kind.running.is_empty();
+        let refuses = |streak: &mut Streak| {
+            // Each message gets a first attempt, since it may be the sound one.
+            let is_cheap =
+                name.is_empty() || streak.cost < COSTLY || is_idle && now >= streak.rests_until;
+            streak.probes.is_some_and(|it| !it.is_due(now))
+                && !(job.is_first_of_several && is_cheap)
+        };
+        if kind.streaks_of(job.tenant).any(refuses) {
             return Decision::Refuse;
         }
         if job.needs_reserve
@@ -152,42 +176,43 @@ impl Admission {
         {
             return decision;
         }
-        if let Some(probes) = self.kind_mut(&name).streak.probes.as_mut().filter(|_| is_probe) {
-            (probes.since, probes.interval) = (now, (probes.interval * 2).min(probes.interval_max));
+        let probes = self.kind_mut(&name).streaks_of(job.tenant).flat_map(|it| &mut it.probes);
+        for it in probes.filter(|it| it.is_due(now)) {
+            (it.since, it.interval) = (now, (it.interval * 2).min(it.interval_max));
         }
-        Decision::Start(self.start(now, &name))
+        Decision::Start(self.start(now, &name, job.tenant))
     }
 
     /// Starts a job whatever the rules say.
-    pub(super) fn start(&mut self, now: Duration, kind: &str) -> Ticket {
+    pub(super) fn start(&mut self, now: Duration, kind: &str, tenant: Option<&str>) -> Ticket {
         let name = self.key(now, kind);
         (self.started, self.running) = (self.started + 1, self.running + 1);
         let (start, kind) = ((now, self.started), self.kind_mut(&name));
         kind.running.insert(start);
         let recent = kind.activity.filter(|(_, last)| now < *last + ACTIVITY_MAX);
         kind.activity = Some((recent.map_or(now, |(first, _)| first), now));
-        Ticket { kind: name, start }
+        Ticket { kind: name, tenant: tenant.map(Into::into), start }
     }
 
     /// The delay for a refused job. It never exceeds the age of the trouble by much, so a short one ends soon.
-    pub(super) fn deferral(&mut self, now: Duration, kind: &str) -> Duration {
+    pub(super) fn deferral(&mut self, now: Duration, kind: &str, tenant: Option<&str>) -> Duration {
         let name = self.key(now, kind);
-        let deferrals = &mut self.kind_mut(&name).deferrals;
+        let deferrals = &mut self.kind_mut(&name).trouble_of(now, tenant).deferrals;
         let ongoing = deferrals.filter(|(_, until)| now < *until + DEFERRAL_MIN);
         let (since, until) = ongoing.unwrap_or((now, now));
         let longest = (DEFERRAL_MIN + (now - since)).min(DEFERRAL_MAX);
         let delay = (until.saturating_sub(now) + DEFERRAL_SPACING).clamp(DEFERRAL_MIN, longest);
         *deferrals = Some((since, now + delay));
+        self.deferred_until = self.deferred_until.max(Some(now + delay));
         delay
     }
 
-    /// When the last deferred message comes back.
     pub(super) fn deferred_until(&self) -> Option<Duration> {
-        self.kinds.values().filter_map(|it| Some(it.deferrals?.1)).max()
+        self.deferred_until
     }
 
     pub(super) fn end(&mut self, now: Duration, ticket: Ticket, ending: Ending) -> Option<Change> {
-        let Ticket { kind: name, start } = ticket;
+        let Ticket { kind: name, tenant, start } = ticket;
         self.running -= 1;
         let (kind, took) = (self.kind_mut(&name), now.saturating_sub(start.0));
         kind.running.remove(&start);
@@ -197,13 +222,26 @@ impl Admission {
         match ending {
             Ending::Succeeded => {
                 kind.longest_success = kind.longest_success.max(Some(took));
-                std::mem::take(&mut kind.streak).probes.map(|_| Change::Recovered { kind: name })
+                let own = tenant.and_then(|it| kind.tenants.remove(&it)?.streak.probes);
+                let probes = std::mem::take(&mut kind.trouble.streak).probes.or(own);
+                probes.map(|_| Change::Recovered { kind: name })
             }
             Ending::Failed { id, backoff_max, penalty } => {
                 kind.longest_success = None;
                 let interval_max = backoff_max.map_or(INTERVAL_MAX, |it| it.min(INTERVAL_MAX));
-                let failures = kind.streak.add(now, id, took + penalty, interval_max, &name)?;
-                Some(Change::Throttled { kind: name, failures, interval_max })
+                let mut add = |tenant: Option<Arc<str>>, culprit, cost| {
+                    let streak = &mut kind.trouble_of(now, tenant.as_deref()).streak;
+                    let failures = streak.add(now, culprit, cost, interval_max, &name)?;
+                    Some(Change::Throttled {
+                        kind: Arc::clone(&name),
+                        tenant,
+                        failures,
+                        interval_max,
+                    })
+                };
+                let of_all =
+                    tenant.clone().and_then(|it| add(None, Culprit::Tenant(it), Duration::ZERO));
+                add(tenant, Culprit::Message(id), took + penalty).or(of_all)
             }
             Ending::Excused => None,
         }
@@ -223,7 +261,7 @@ impl Admission {
         if oldest < PATIENCE {
             return Some(Decision::Wait(PATIENCE - oldest));
         }
-        let is_wanted = kind.streak.cost >= COSTLY
+        let is_wanted = kind.trouble.streak.cost >= COSTLY
             || self.kinds.iter().any(|(other, it)| other != name && it.is_active(now));
         let since = *self.kind_mut(name).wants_reserve_since.get_or_insert(now);
         (is_wanted || now < since + LOOKAHEAD).then_some(Decision::Refuse)
@@ -233,8 +271,8 @@ impl Admission {
     fn would_fill_slots(&self, now: Duration, kind: &Kind) -> bool {
         let is_long = |it: &Kind| it.running.first().is_some_and(|it| now >= it.0 + COSTLY);
         let is_sound = |it: &Kind| it.longest_success.is_some() && it.is_active(now);
-        kind.streak.probes.is_some()
-            && kind.streak.cost >= COSTLY
+        kind.trouble.streak.probes.is_some()
+            && kind.trouble.streak.cost >= COSTLY
             && kind.activity.is_some_and(|(_, last)| now < last + ACTIVITY_MAX)
             && self.kinds.values().any(is_long)
             && self.kinds.values().any(|it| is_sound(it) && !is_long(it))
@@ -258,10 +296,37 @@ impl Admission {
 }
 
 impl Kind {
+    /// The streaks that may throttle a job. None does if its tenant has not failed since its last success.
+    fn streaks_of(&mut self, tenant: Option<&str>) -> impl Iterator<Item = &mut Streak> {
+        let own = tenant
+            .and_then(|it| self.tenants.get_mut(it))
+            .filter(|it| !it.streak.failed.is_empty());
+        let shared = (tenant.is_none() || own.is_some()).then_some(&mut self.trouble);
+        own.into_iter().chain(shared).map(|it| &mut it.streak)
+    }
+
+    fn trouble_of(&mut self, now: Duration, tenant: Option<&str>) -> &mut Trouble {
+        let Some(name) = tenant else { return &mut self.trouble };
+        if self.tenants.len() >= TENANTS_MAX && !self.tenants.contains_key(name) {
+            let oldest =
+                self.tenants.iter().min_by_key(|it| it.1.seen_at).map(|it| Arc::clone(it.0));
+            self.tenants.remove(&oldest.expect("there are many"));
+        }
+        let trouble = self.tenants.entry(name.into()).or_default();
+        trouble.seen_at = now;
+        trouble
+    }
+
     fn is_active(&self, now: Duration) -> bool {
         self.activity.is_some_and(|(first, last)| {
             now < last + (2 * (last - first)).clamp(ACTIVITY_MIN, ACTIVITY_MAX)
         })
+    }
+}
+
+impl Probes {
+    fn is_due(self, now: Duration) -> bool {
+        now >= self.since + self.interval
     }
 }
 
@@ -270,7 +335,7 @@ impl Streak {
     fn add(
         &mut self,
         now: Duration,
-        id: MessageId,
+        culprit: Culprit,
         cost: Duration,
         interval_max: Duration,
         kind: &str,
@@ -284,7 +349,7 @@ impl Streak {
         if interval_max.is_zero() {
             return None;
         }
-        self.failed.insert(id);
+        self.failed.insert(culprit);
         let is_costly = self.cost >= COSTLY && !kind.is_empty();
         if self.failed.len() < if is_costly { 2 } else { FAILED_MESSAGES_MIN } {
             return None;
@@ -302,14 +367,14 @@ mod tests {
     const MILLI: Duration = Duration::from_millis(1);
 
     fn retry(kind: &str) -> Candidate<'_> {
-        Candidate { kind, is_first_of_several: false, needs_reserve: false }
+        Candidate { kind, tenant: None, is_first_of_several: false, needs_reserve: false }
     }
 
     fn failing(ids: impl IntoIterator<Item = u8>, backoff_max: Duration) -> Admission {
         let mut all = Admission::default();
         for id in ids {
             let (id, backoff_max) = (MessageId([id; 16]), Some(backoff_max));
-            let ticket = all.start(Duration::ZERO, "a");
+            let ticket = all.start(Duration::ZERO, "a", None);
             all.end(Duration::ZERO, ticket, Ending::Failed { id, backoff_max, penalty: MILLI });
         }
         all
@@ -343,10 +408,34 @@ mod tests {
     }
 
     #[test]
+    fn failures_throttle_their_own_tenant_and_many_throttle_all_that_have_failed() {
+        let mut all = Admission::default();
+        let fail = |all: &mut Admission, id: u8, tenant: &str| {
+            let (id, ticket) = (MessageId([id; 16]), all.start(Duration::ZERO, "a", Some(tenant)));
+            all.end(
+                Duration::ZERO,
+                ticket,
+                Ending::Failed { id, backoff_max: None, penalty: COSTLY },
+            );
+        };
+        let admitted = |all: &mut Admission| {
+            [Some("broken"), Some("0"), Some("sound"), None]
+                .map(|tenant| starts(all, 1, Candidate { tenant, ..retry("a") }))
+        };
+        (0..99).for_each(|id| fail(&mut all, id, "broken"));
+        fail(&mut all, 0, "0");
+        assert_eq!(admitted(&mut all), [false, true, true, true]);
+        (0..99).for_each(|_| _ = all.deferral(9 * COSTLY, "a", Some("broken")));
+        assert_eq!(all.deferral(10 * COSTLY, "a", Some("sound")), DEFERRAL_MIN);
+        (1..9).for_each(|id| fail(&mut all, id, &id.to_string()));
+        assert_eq!(admitted(&mut all), [false, false, true, false]);
+    }
+
+    #[test]
     fn a_kind_that_may_hang_gets_the_reserve_only_while_no_other_is_active() {
         let (mut all, last) =
             (Admission::new(true), Candidate { needs_reserve: true, ..retry("a") });
-        let first = all.start(Duration::ZERO, "a");
+        let first = all.start(Duration::ZERO, "a", None);
         assert!(matches!(all.decide(100 * MILLI, last), Decision::Wait(_)));
         assert!(!starts(&mut all, 300, last) && starts(&mut all, 1_000, retry("b")));
         assert!(!starts(&mut all, 2_900, last) && starts(&mut all, 3_000, last));
@@ -359,12 +448,12 @@ mod tests {
         let (mut all, last) =
             (Admission::new(true), Candidate { needs_reserve: true, ..retry("a") });
         for id in [1, 2].map(|it| MessageId([it; 16])) {
-            let ticket = all.start(Duration::ZERO, "a");
+            let ticket = all.start(Duration::ZERO, "a", None);
             all.end(COSTLY, ticket, Ending::Failed { id, backoff_max: None, penalty: MILLI });
         }
-        let _hanging = all.start(COSTLY, "b");
+        let _hanging = all.start(COSTLY, "b", None);
         let started = (2..70).find(|second| {
-            let ticket = all.start(*second * COSTLY, "sound");
+            let ticket = all.start(*second * COSTLY, "sound", None);
             all.end(*second * COSTLY, ticket, Ending::Succeeded);
             starts(&mut all, second * 1_000, last)
         });
@@ -374,7 +463,7 @@ mod tests {
     #[test]
     fn deferrals_spread_out_as_the_trouble_lasts() {
         let mut all = Admission::default();
-        let mut pass = |at: u32| (0..100).map(|_| all.deferral(at * MILLI, "a")).max();
+        let mut pass = |at: u32| (0..100).map(|_| all.deferral(at * MILLI, "a", None)).max();
         assert_eq!([0, 1_000, 3_000].map(&mut pass), [1, 2, 4].map(|it| Some(it * DEFERRAL_MIN)));
         assert_eq!(pass(60_000), Some(DEFERRAL_MIN));
     }

@@ -83,6 +83,8 @@ pub enum WorkEvent {
         interval_max: Duration,
         /// The kind, which is the header `task` of its messages.
         task: Option<String>,
+        /// The tenant, if only its jobs are throttled.
+        tenant: Option<String>,
     },
     /// A job of a throttled kind has succeeded, and that kind is back at full speed.
     Recovered,
@@ -114,8 +116,9 @@ impl fmt::Display for WorkEvent {
             Self::Cancelled { id, attempt } => {
                 write!(f, "job {id} was cancelled, so attempt {attempt} is stopped")
             }
-            Self::Throttled { failures, interval_max, task } => {
-                let of = task.as_ref().map(|it| format!(" of task {it:?}")).unwrap_or_default();
+            Self::Throttled { failures, interval_max, task, tenant } => {
+                let mut of = task.as_ref().map(|it| format!(" of task {it:?}")).unwrap_or_default();
+                of.extend(tenant.as_ref().map(|it| format!(" of tenant {it:?}")));
                 write!(
                     f,
                     "{failures} messages{of} in a row have failed, so their retries slow down to one every \

@@ -24,13 +24,14 @@ impl<'a> Throttle<'a> {
 
     pub(super) fn decide(&self, delivery: &Delivery, is_first_of_several: bool) -> Decision {
         let (mut admission, now) = (lock(&self.admission), self.epoch.elapsed());
-        let kind = delivery.message.task().unwrap_or_default();
+        let (kind, tenant) =
+            (delivery.message.task().unwrap_or_default(), delivery.message.tenant());
         if !self.options.deferrals.is_there() {
-            return Decision::Start(admission.start(now, kind));
+            return Decision::Start(admission.start(now, kind, tenant));
         }
         let needs_reserve = self.options.runs_jobs_apart
             && needs_reserve(admission.running(), self.options.concurrency);
-        admission.decide(now, Candidate { kind, is_first_of_several, needs_reserve })
+        admission.decide(now, Candidate { kind, tenant, is_first_of_several, needs_reserve })
     }
 
     /// Waits for the end of a job, for at most `time`.
@@ -40,7 +41,7 @@ impl<'a> Throttle<'a> {
 
     pub(super) fn deferral(&self, delivery: &Delivery) -> Duration {
         let kind = delivery.message.task().unwrap_or_default();
-        lock(&self.admission).deferral(self.epoch.elapsed(), kind)
+        lock(&self.admission).deferral(self.epoch.elapsed(), kind, delivery.message.tenant())
     }
 
     pub(super) fn has_deferred_messages(&self) -> bool {
@@ -59,9 +60,14 @@ impl<'a> Throttle<'a> {
 impl From<Change> for WorkEvent {
     fn from(change: Change) -> Self {
         match change {
-            Change::Throttled { kind, failures, interval_max } => {
+            Change::Throttled { kind, tenant, failures, interval_max } => {
                 let task = (!kind.is_empty()).then(|| kind.to_string());
-                Self::Throttled { failures, interval_max, task }
+                Self::Throttled {
+                    failures,
+                    interval_max,
+                    task,
+                    tenant: tenant.as_deref().map(Into::into),
+                }
             }
             Change::Recovered { .. } => Self::Recovered,
         }

@@ -305,3 +305,22 @@ fn a_queue_with_a_tenants_own_limits_cannot_become_grouped() {
     it.limit("a", TenantLimits::default());
     assert_eq!(it.act("q", group), Outcome::Done);
 }
+
+#[test]
+fn only_a_delivery_that_is_given_back_unstarted_is_refunded() {
+    let limits: [fn(&mut QueueSettings); 2] = [
+        |it| it.tenant_rate = Some(Rate::new(1, 60_000)),
+        |it| it.rate = Some(Rate::new(1, 60_000)),
+    ];
+    for limit in limits {
+        let mut it = Subject::with(limit);
+        it.send_for("aaa");
+        let ends = [Settlement::Return, Settlement::Defer { delay_millis: 999 }, snooze(1, false)];
+        for (how, expected) in ends.into_iter().zip([0, 0, 1]) {
+            let (numbers, held, _) = it.receive(9);
+            assert_eq!(numbers, [expected]);
+            it.settle(held[0], how);
+        }
+        assert!(it.receive(9).0.is_empty());
+    }
+}

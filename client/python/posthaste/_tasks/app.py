@@ -24,7 +24,7 @@ from .._failures import DELAY_SECONDS_MAX, time_limit_seconds
 from .._native import Receipt
 from .._options import check_options, new_message
 from .._signatures import signature_of
-from .._types import Duration, SendOptions
+from .._types import Duration, SendOptions, Tenant, tenant_name
 from . import codec
 from .arguments import Parameters, flatten
 from .call import NAME_HEADER, Hook, LossHook, Output, TaskCall, running_call, within
@@ -266,7 +266,8 @@ class Task(Generic[P, R]):
     def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> str:
         """A call as text, for `App.send_many`. It may be stored, and sent by another process."""
         with within(self._app._send_hooks, call := self._new_call(args, kwargs)):
-            return codec.encode(flatten([call.queue, *self._encode(call)]))
+            body, options = self._encode(call)
+            return codec.encode(flatten([call.queue, body, options]))
 
     def follow_up(self, /, *args: P.args, **kwargs: P.kwargs) -> None:
         """Sends a call if the current task succeeds, in one transaction with its acknowledgement."""
@@ -274,7 +275,8 @@ class Task(Generic[P, R]):
         with _refusing_follow_up():
             call = self._new_call(args, kwargs)
         with within(self._app._send_hooks, call), _refusing_follow_up():
-            _add(follow_ups, (call.queue, False, new_message("follow_up", *self._encode(call))))
+            message = new_message("follow_up", *self._encode(call))
+            _add(follow_ups, (call.queue, False, message))
 
     def _sent(self, queue: str, receipt: Receipt) -> SentJob[Any]:
         return SentJob(receipt)._bind(self._app._connector, queue, (receipt.id, None, None), self._decode_result)
@@ -335,23 +337,26 @@ class Task(Generic[P, R]):
         headers = dict(self._options.get("headers") or {})
         return TaskCall(self.name, self.queue, args, kwargs, headers, tenant=self._tenant_of(args, kwargs))
 
-    def _tenant_of(self, args: Sequence[object], kwargs: dict[str, Any]) -> str | None:
+    def _tenant_of(self, args: Sequence[object], kwargs: dict[str, Any]) -> Tenant | None:
         if "tenant" in self._options or not (self._tenant_parameter and self._parameters):
             return self._options.get("tenant")
-        value = flatten(self._parameters.value_of(self._tenant_parameter, args, kwargs))
-        if not isinstance(value, str | int | UUID | None):
-            raise TypeError(
-                f"the argument `{self._tenant_parameter}` is the tenant of `{self.name}`, so it must be given as a str, "
-                f"an int, a UUID or None, not {type(value).__name__}"
-            )
-        return None if value is None else str(value)
+        value = self._parameters.value_of(self._tenant_parameter, args, kwargs)
+        try:
+            return None if value is None else tenant_name(value)
+        except TypeError as error:
+            raise TypeError(f"the argument `{self._tenant_parameter}` is the tenant of `{self.name}`: {error}") from None
 
     def _encode(self, call: TaskCall) -> tuple[str, SendOptions]:
         args, kwargs = (
             self._parameters.flatten(call.args, call.kwargs) if self._parameters else (call.args, call.kwargs)
         )
         body = codec.encode({"args": list(args), "kwargs": kwargs})
-        return body, self._options | {"headers": call.headers | {NAME_HEADER: self.name}, "tenant": call.tenant}
+        options = self._options | {"headers": call.headers | {NAME_HEADER: self.name}}
+        options["tenant"] = None if call.tenant is None else tenant_name(call.tenant)
+        # A tenant's limits are those of one queue, and count for more than a low priority.
+        if call.tenant is not None and self._app._has_low_priorities and call.queue.endswith(LOW_PRIORITY_SUFFIX):
+            call.queue, options["priority"] = call.queue.removesuffix(LOW_PRIORITY_SUFFIX), 0
+        return body, options
 
 
 def _decode_plain(result: bytes | None) -> object:

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 from .._errors import FailedPreconditionError
 from .._native import NewMessage
+from .._types import Tenant
 
 NAME_HEADER = "task"
 _PROGRESS_BYTES_MAX = 128
@@ -30,8 +31,8 @@ class TaskCall:
     """The topic to which its message was published, if any."""
     subject: str | None = None
     """The subject of that message."""
-    tenant: str | None = None
-    """Whose call it is. A send hook may change it."""
+    tenant: Tenant | None = None
+    """Whose call it is. A send hook may change it. In a running call it is a string."""
     # `None` unless the task is running.
     _follow_ups: "list[Output] | None" = field(default=None, init=False, repr=False)
     _worker: "Worker | None" = field(default=None, init=False, repr=False, compare=False)

@@ -6,6 +6,7 @@ use super::metrics::{self, Counted, TaskMetrics};
 use super::placement::{DORMANT, KillCause, Phase, Placement, Process};
 use super::port::{Command, Exit, Finished, Outcome, Severity};
 use super::retry::{self, SHARED_CRASHES_MAX};
+use crate::message::Delivery;
 use crate::worker::admission::{Admission, Candidate, Change, Decision, Ending, Ticket};
 use crate::worker::event::WorkEvent;
 use crate::worker::settler::Verdict;
@@ -68,6 +69,7 @@ struct Call {
     source: usize,
     task: usize,
     message: (MessageId, u32),
+    tenant: Option<Box<str>>,
     /// When it was received, and then when it started.
     since: Duration,
     ticket: Option<Ticket>,
@@ -176,8 +178,9 @@ impl<'a> Pool<'a> {
         number: u64,
         source: usize,
         task: Option<&str>,
-        message: (MessageId, u32),
+        delivery: &Delivery,
     ) {
+        let message = (delivery.message.id, delivery.attempt);
         self.head_start.take_if(|it| it.0 == source);
         self.sources[source].has_lost_race = false;
         if let Some(&task) = task.and_then(|it| self.task_numbers.get(it)) {
@@ -187,6 +190,7 @@ impl<'a> Pool<'a> {
                 source,
                 task,
                 message,
+                tenant: delivery.message.tenant().map(Into::into),
                 since,
                 ticket,
                 lost_at,
@@ -333,16 +337,6 @@ impl<'a> Pool<'a> {
         match self.app.tasks[call.task].is_async && self.processes[slot].calls.len() > 1 {
             true => self.effects.push(Effect::Command(Command::Cancel(slot, number))),
             false => self.kill(slot, KillCause::Blameless),
-        }
-    }
-
-    /// Gives back those calls that have not started.
-    pub(super) fn give_back(&mut self, is_meant: impl Fn(u64) -> bool) {
-        let (meant, others) = self.waiting.iter().partition(|it| is_meant(**it));
-        self.waiting = others;
-        for number in meant {
-            self.calls.remove(&number);
-            self.effects.push(Effect::Settle(number, Verdict::Return));
         }
     }
 
@@ -536,6 +530,7 @@ impl Pool<'_> {
         };
         let candidate = Candidate {
             kind: &task.name,
+            tenant: call.tenant.as_deref(),
             is_first_of_several: call.message.1 == 1
                 && task.retries > 0
                 && !self.is_last_delivery(call),
@@ -544,7 +539,9 @@ impl Pool<'_> {
         let is_blocked = self.tasks[call.task].blocked_commits >= BLOCKED_COMMITS_MAX;
         let decision = match (self.can_defer, is_blocked) {
             (false, true) => return false,
-            (false, false) => Decision::Start(self.admission.start(now, &task.name)),
+            (false, false) => {
+                Decision::Start(self.admission.start(now, &task.name, candidate.tenant))
+            }
             (true, true) => Decision::Refuse,
             (true, false) => self.admission.decide(now, candidate),
         };
@@ -578,7 +575,8 @@ impl Pool<'_> {
     /// Returns true.
     fn defer(&mut self, now: Duration, number: u64) -> bool {
         let call = self.calls.remove(&number).expect("it waits");
-        let delay = self.admission.deferral(now, &self.app.tasks[call.task].name);
+        let delay =
+            self.admission.deferral(now, &self.app.tasks[call.task].name, call.tenant.as_deref());
         let state = &mut self.tasks[call.task];
         state.metrics.count(Counted::Deferred);
         if state.deferral_logged_at.is_none_or(|it| now >= it + DEFERRAL_LOG_INTERVAL) {
@@ -670,6 +668,9 @@ impl Pool<'_> {
                 (retry::after_failure(task, message, reason, Some(delay)), Counted::Retried)
             }
             Outcome::Snoozed(delay, holds_tenant) => {
+                if holds_tenant {
+                    self.give_back_calls_of_tenant(number);
+                }
                 (Verdict::Snooze { delay, holds_tenant }, Counted::Snoozed)
             }
             Outcome::Rejected(reason) => (Verdict::Reject { reason }, Counted::Dead),
@@ -679,6 +680,19 @@ impl Pool<'_> {
             }
         };
         self.settle(number, verdict, counted);
+    }
+
+    /// The cluster cannot hold back the calls that were received ahead of this one's snooze.
+    fn give_back_calls_of_tenant(&mut self, snoozed: u64) {
+        let Call { source, tenant, .. } = &self.calls[&snoozed];
+        let is_held =
+            |it: &Call| it.source == *source && (tenant.is_none() || it.tenant == *tenant);
+        let (held, others) = self.waiting.iter().partition(|it| is_held(&self.calls[it]));
+        self.waiting = others;
+        for number in held {
+            self.calls.remove(&number);
+            self.effects.push(Effect::Settle(number, Verdict::Return));
+        }
     }
 
     fn retry_after_shared_crash(&mut self, now: Duration, number: u64, reason: &str) {

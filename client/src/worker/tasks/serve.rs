@@ -4,7 +4,7 @@ use super::app::{App, PoolOptions, Subscriber};
 use super::marks::Problem;
 use super::metrics::Counted;
 use super::pool::{Effect, Pool};
-use super::port::{Call, Command, Event, Outcome, Output, Port, Severity, Status};
+use super::port::{Call, Command, Event, Output, Port, Severity, Status};
 use super::reconcile::{Observations, Reconciler};
 use crate::api::Client;
 use crate::error::{ErrorKind, QueueError};
@@ -231,9 +231,6 @@ impl<'a> Driver<'a> {
                 self.results.extend(self.jobs.contains_key(&call).then_some((call, result)));
             }
             Event::Finished(process, end, outputs) => {
-                if let Outcome::Snoozed(_, true) = end.outcome {
-                    self.give_back_calls_of_tenant(end.call);
-                }
                 self.pool.on_finished(now, process, end, !outputs.is_empty());
                 self.outputs = outputs;
                 self.perform_effects();
@@ -253,16 +250,6 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// The cluster cannot hold back the calls that were received ahead.
-    fn give_back_calls_of_tenant(&mut self, call: u64) {
-        let Some((source, job)) = self.jobs.get(&call) else { return };
-        let tenant = job.delivery.message.tenant();
-        self.pool.give_back(|number| {
-            let (its_source, it) = &self.jobs[&number];
-            its_source == source && (tenant.is_none() || it.delivery.message.tenant() == tenant)
-        });
-    }
-
     fn on_job(&mut self, source: usize, job: Job) {
         self.last_number += 1;
         let delivery = &job.delivery;
@@ -274,8 +261,7 @@ impl<'a> Driver<'a> {
             }
             _ => delivery.message.task(),
         };
-        let message = (delivery.message.id, delivery.attempt);
-        self.pool.on_delivery(self.epoch.elapsed(), self.last_number, source, task, message);
+        self.pool.on_delivery(self.epoch.elapsed(), self.last_number, source, task, delivery);
         self.jobs.insert(self.last_number, (source, job));
     }
 

@@ -75,6 +75,11 @@ impl Rate {
         Hlc(debt_end.max(whole_millis(now)).0.saturating_add(deliveries * self.interval()))
     }
 
+    /// The end of the debt without one of its deliveries.
+    pub(crate) fn refund(self, debt_end: Hlc) -> Hlc {
+        Hlc(debt_end.0.saturating_sub(self.interval()))
+    }
+
     /// The first millisecond in which a delivery is allowed.
     pub(crate) fn next_delivery(self, debt_end: Hlc) -> Hlc {
         let ticks = debt_end.0.saturating_sub(u64::from(self.burst - 1) * self.interval());

@@ -57,6 +57,26 @@ impl State {
         }
     }
 
+    /// A message that is given back unstarted has used no rate. Otherwise a worker that fetches ahead would waste it.
+    #[inline(never)]
+    pub(super) fn refund_delivery(&mut self, slot: Slot) {
+        let id = self.messages[slot].queue;
+        if let Some(rate) = self.queues[id].meta.rate() {
+            self.queues[id].pace.debt_end = rate.refund(self.queues[id].pace.debt_end);
+            self.reconsider_queue(id);
+        }
+        let Some(name) = self.queues[id].tenant_of(&self.messages, slot).cloned() else { return };
+        let Some((rate, version)) = self.queues[id].rate_of(&name) else { return };
+        let (key, now) = (self.rate_key(version, &name), whole_millis(self.now));
+        if self.debt_end(key) > now {
+            let end = rate.refund(self.debt_end(key));
+            self.set_debt(key, if end > now { end } else { Hlc::ZERO });
+            if let Some(Turn::Held { .. }) = self.queues[id].tenant(&name).turn() {
+                self.reconsider(id, Some(&name));
+            }
+        }
+    }
+
     /// Whether leasing this message anew would exceed a limit, after further leases in its queue and of its tenant.
     pub(super) fn exceeds_concurrency(&self, slot: Slot, [of_queue, of_tenant]: [u64; 2]) -> bool {
         let queue = &self.queues[self.messages[slot].queue];

@@ -118,8 +118,12 @@ impl State {
             let queue = self.messages[hold.slot].queue;
             self.queues.touch_by_receiver(queue, self.now);
         }
-        if let Settlement::Snooze { delay_millis, holds_tenant: true } = settlement {
-            self.snooze_tenant(hold.slot, self.now.after_millis(delay_millis));
+        match settlement {
+            Settlement::Snooze { delay_millis, holds_tenant: true } => {
+                self.snooze_tenant(hold.slot, self.now.after_millis(delay_millis));
+            }
+            Settlement::Return | Settlement::Defer { .. } => self.refund_delivery(hold.slot),
+            _ => {}
         }
         if self.is_job_at_home(hold.slot) && self.settle_job(hold.slot, settlement, reason) {
             return Settled::Done;

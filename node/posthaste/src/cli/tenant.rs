@@ -5,7 +5,7 @@ use super::setting_flags::{CHANGE, SettingFlags};
 use super::values::escape;
 use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
-use client::{Client, HeldBack, TenantInfo, TenantLimits};
+use client::{Client, HeldBack, HeldBy, TenantInfo, TenantLimits};
 use node::cli::setting_table::SettingTable;
 use node::cli::tenant_forms::{describe_hold, rate_text, tenant_json};
 use serde_json::{Value, json};
@@ -109,6 +109,8 @@ pub(super) fn describe_limits(limits: TenantLimits) -> Option<String> {
 }
 
 pub(super) fn describe_held_back(held: HeldBack) -> String {
-    let until = held.until.map(|it| format!(", until {}", format_timestamp(it)));
+    let is_rate = matches!(held.by, HeldBy::Rate | HeldBy::TenantRate);
+    let what = if is_rate { "which delivers them all by" } else { "until" };
+    let until = held.until.map(|it| format!(", {what} {}", format_timestamp(it)));
     format!("{}{}", describe_hold(held.by), until.unwrap_or_default())
 }

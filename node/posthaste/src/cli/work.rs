@@ -253,8 +253,8 @@ fn print_event(printer: Printer, event: &WorkEvent) {
         WorkEvent::CallFailed(error) => {
             json!({"event": "call_failed", "reason": error.to_string()})
         }
-        WorkEvent::Throttled { failures, task, .. } => {
-            json!({"event": "throttled", "failures": failures, "task": task})
+        WorkEvent::Throttled { failures, task, tenant, .. } => {
+            json!({"event": "throttled", "failures": failures, "task": task, "tenant": tenant})
         }
         WorkEvent::Recovered => json!({"event": "recovered"}),
         _ => return,

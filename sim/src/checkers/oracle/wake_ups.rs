@@ -13,20 +13,35 @@ use engine::ids::{LogIndex, NodeId};
 use engine::limits::LONG_POLL_HEAD_START;
 use engine::replica::Replica;
 use engine::state_machine::StateMachine;
-use queues::{Inquiry, Outcome, Query, Queues};
+use queues::{Inquiry, Outcome, Query, QueueSettings, Queues};
 use std::collections::BTreeMap;
 
 /// The engine's wake-up period, plus a quarter for clock drift and late turns.
 const WAKE_UP_PERIOD_US: u64 = LONG_POLL_HEAD_START.0 * 5 / 4;
 
-/// How many watches a queue must wake: one per available message, but none if it is paused, and for a grouped queue one
-/// if any group is ready.
+/// How many watches a queue must wake: one per available message, but none if it is paused. With groups, tenants or
+/// limits it is one, if a receive would get any.
 fn wake_ups_due(machine: &Queues, queue: &str) -> u64 {
-    let available = machine.available(queue);
-    let describe = || machine.query(&Inquiry::Describe { queue: queue.to_owned() }.encode());
-    match (available > 0).then(describe).as_ref().and_then(Outcome::of) {
+    let available @ 1.. = machine.available(queue) else { return 0 };
+    let ask = |inquiry: Inquiry| Outcome::of(&machine.query(&inquiry.encode()));
+    let has_tenants = || {
+        let first = ask(Inquiry::Tenants { queue: queue.to_owned(), from: String::new(), max: 1 });
+        matches!(first, Some(Outcome::Tenants(page)) if !page.tenants.is_empty())
+    };
+    let is_limited =
+        |it: &QueueSettings| it.grouped || it.concurrency.is_some() || it.rate.is_some();
+    match ask(Inquiry::Describe { queue: queue.to_owned() }) {
         Some(Outcome::Described(it)) if it.settings.paused => 0,
-        Some(Outcome::Described(it)) if it.settings.grouped => it.is_ready.into(),
+        Some(Outcome::Described(it)) if is_limited(&it.settings) || has_tenants() => {
+            it.is_ready.into()
+        }
+        _ if matches!(
+            ask(Inquiry::HeldBack { queue: queue.to_owned() }),
+            Some(Outcome::HeldBack(Some(_)))
+        ) =>
+        {
+            0
+        }
         _ => available,
     }
 }

@@ -48,7 +48,7 @@ pub(super) async fn run(user: &User<'_>) {
     let traffic = async {
         let turns = async { _ = mall.take_turns("shops-turns").await };
         join_all(vec![Box::pin(mall.produce()), Box::pin(mall.operate()), Box::pin(turns)]).await;
-        while user.count(QUEUE).await.1 > 0 {
+        while mall.backlog().await > 0 {
             // A late copy of a pause may still arrive.
             user.act(QUEUE, Action::LimitTenant(SMALL.into(), TenantLimits::default())).await;
             mall.release(Scope::Paused(SMALL), Span { from: user.now_ms(), to: u64::MAX });
@@ -109,6 +109,13 @@ impl Mall<'_> {
         user.call(Request::Topic(TOPIC, subscribe)).await.is_done().then_some(())
     }
 
+    async fn backlog(&self) -> u64 {
+        match self.user.call(Request::Count(QUEUE)).await.answer {
+            Answer::Counts { held, .. } => held,
+            _ => 0,
+        }
+    }
+
     fn item(&self, to: Name, tenant: Option<Name>) -> Item {
         let item = Item { tenant, ..self.user.new_item(to) };
         self.tenant_of.borrow_mut().insert(item.number, tenant);
@@ -140,7 +147,7 @@ impl Mall<'_> {
                 let (priority, delay_ms) = (user.pick(&[0, 0, 0, 1]), user.pick(&[0, 0, 0, 700]));
                 Item { subject, priority, delay_ms, ..self.item(to, user.pick(&TENANTS)) }
             };
-            if user.count(QUEUE).await.1 < BACKLOG_MAX {
+            if self.backlog().await < BACKLOG_MAX {
                 self.send(&Vec::from_iter((0..user.pick(&[1, 3, 8])).map(item))).await;
             }
             user.pause(400).await;

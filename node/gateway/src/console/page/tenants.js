@@ -32,7 +32,10 @@ export const readTenants = (queue) => call("GET", `${pathOf(queue)}/tenants`, { 
   .catch((error) => (error.code === "unsupported" || error.status === 404 ? undefined : Promise.reject(error)));
 
 /** @param {HeldBack} it */
-const holdTag = (it) => tag("warn", HOLDS[it.by] + (it.until_millis === null ? "" : ` until ${format.time(it.until_millis)}`));
+function holdTag({ by, until_millis }) {
+  const end = until_millis === null ? "" : `${by.endsWith("rate") ? ", done by" : " until"} ${format.time(until_millis)}`;
+  return tag("warn", HOLDS[by] + end);
+}
 
 /** @type {(queue: string, it: Tenant) => Promise<string | undefined>} */
 const changeLimits = (queue, it) => confirm({

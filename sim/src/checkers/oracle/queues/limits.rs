@@ -155,6 +155,25 @@ impl QueueModel {
         }
     }
 
+    pub(super) fn refund(&mut self, queue: QueueNumber, position: Position) {
+        let earlier = |rate, end: Hlc| Hlc(end.0.saturating_sub(interval(rate)));
+        if let (_, Some((rate, end))) = self.pace_of(queue, None) {
+            self.queues[queue].pace.debt_end = earlier(rate, end);
+            self.reconsider(queue, None);
+        }
+        let (tenant, now) = (self.tenant_at(queue, position), self.whole_millis());
+        if let Some(name) = tenant
+            && let Some((rate, debt)) = self.tenant_rate(queue, &name)
+            && self.end_of(&debt) > now
+        {
+            let end = Some(earlier(rate, self.end_of(&debt))).filter(|it| *it > now);
+            self.set_end(debt, end.unwrap_or_default());
+            if let Some(Turn::Held(..)) = self.queues[queue].tenants.turns.get(&name) {
+                self.reconsider(queue, Some(&name));
+            }
+        }
+    }
+
     pub(super) fn charge_queue(&mut self, queue: QueueNumber) {
         if let Some(rate) = self.queues[queue].settings.rate {
             let start = self.queues[queue].pace.debt_end.max(self.whole_millis());

@@ -426,6 +426,9 @@ impl QueueModel {
         if let Settlement::Snooze { delay_millis, holds_tenant: true } = how {
             self.snooze_tenant(queue, position, self.now.after_millis(delay_millis));
         }
+        if let Settlement::Return | Settlement::Defer { .. } = how {
+            self.refund(queue, position);
+        }
         match how {
             _ if self.end_attempt(queue, position, Some(how), None) => {}
             Settlement::Acknowledge | Settlement::Remove => {

@@ -71,7 +71,9 @@ impl TenantHistory {
                 .filter(|it| limit.tenant.is_none_or(|_| it.tenant == limit.tenant));
             let own = Vec::from_iter(own);
             self.check_leases(limit, &own, conditions)?;
-            check_rate(limit, &own, conditions)?;
+            // A delivery that the gateway gives back unseen is refunded later.
+            let refunds = if conditions.unseen_lease_ms == 0 { self.unseen_deliveries } else { 0 };
+            check_rate(limit, &own, refunds, conditions)?;
         }
         self.holds.iter().try_for_each(|it| self.check_hold(it, conditions))?;
         self.turns.iter().try_for_each(|it| check_turns(it))?;
@@ -140,14 +142,20 @@ impl TenantHistory {
     }
 }
 
-fn check_rate(limit: &Limit, all: &[&Grant], conditions: &Conditions<'_>) -> Result<(), String> {
+fn check_rate(
+    limit: &Limit,
+    all: &[&Grant],
+    refunds: u64,
+    conditions: &Conditions<'_>,
+) -> Result<(), String> {
     let Some((per_second, burst)) = limit.rate else { return Ok(()) };
     let mut spans = Vec::from_iter(all.iter().filter(|it| !it.is_extension).map(|it| it.span));
     spans.sort_by_key(|it| it.to);
     for from in spans.iter().map(|it| it.from) {
         for (count, to) in (1..).zip(spans.iter().filter(|it| from <= it.from).map(|it| it.to)) {
             let millis = (to - from).saturating_add(conditions.early_ms(from, to));
-            if count > u64::from(burst) + millis.saturating_mul(per_second.into()) / 1_000 {
+            if count > u64::from(burst) + refunds + millis.saturating_mul(per_second.into()) / 1_000
+            {
                 return Err(format!(
                     "overrun: {count} deliveries from {from} to {to} ms exceeded {limit:?}"
                 ));
