@@ -1,6 +1,8 @@
 """The exceptions by which a handler judges its message, and the reason that a dead letter records."""
 
+import contextlib
 import os
+import time
 import traceback
 from collections.abc import Iterator
 from datetime import timedelta
@@ -48,8 +50,7 @@ class Snooze(Exception):
         super().__init__(delay, tenant)
         if not isinstance(tenant, bool):
             raise TypeError(f"Snooze takes tenant=True, for the tenant of its own message, and not {tenant!r}")
-        # As in the header Retry-After.
-        delay = int(delay) if isinstance(delay, str) and delay.strip().isdecimal() else delay
+        delay = _retry_after(delay) if isinstance(delay, str) else delay
         # A delay that is computed from a date may have passed.
         has_passed = isinstance(delay, int | float) and delay < 0 or isinstance(delay, timedelta) and delay.days < 0
         self.seconds = 0 if has_passed else min(_native.seconds(delay), DELAY_SECONDS_MAX)
@@ -90,6 +91,18 @@ def time_limit_seconds(time_limit: Duration | None) -> float | None:
 
 def time_limit_error(seconds: float) -> TimeoutError:
     return TimeoutError(f"the job exceeded its time limit of {seconds:g}s")
+
+
+def _retry_after(text: str) -> Duration:
+    """The seconds or the date of the header Retry-After. Other texts stay as they are."""
+    with contextlib.suppress(ValueError):
+        return float(text)
+    # Only here, since it would slow the start of every worker.
+    from email.utils import parsedate_to_datetime
+
+    with contextlib.suppress(ValueError):
+        return parsedate_to_datetime(text).timestamp() - time.time()
+    return text
 
 
 def _leaves(error: BaseException) -> Iterator[BaseException]:

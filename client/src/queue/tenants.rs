@@ -56,7 +56,17 @@ impl Queue {
                 true => self.precondition,
                 false => Precondition::Revision(self.describe().await?.revision),
             };
-            let mut limits = self.tenant(name).await?.limits;
+            let mut limits = match self.tenant(name).await {
+                // The command's own denial names the permission to ask for. No queue has this revision.
+                Err(QueueError::Call(denial)) if denial.denied().is_some() => {
+                    let never = self.clone().provided(Precondition::Revision(u64::MAX));
+                    let own = never
+                        .perform(Action::LimitTenant(name.into(), TenantLimits::default()))
+                        .await;
+                    return Err(own.err().unwrap_or(denial.into()));
+                }
+                read => read?.limits,
+            };
             change(&mut limits);
             let action = Action::LimitTenant(name.to_owned(), limits);
             match self.clone().provided(seen).change(|_| Ok(action.clone())).await {

@@ -97,7 +97,9 @@ pub(super) struct Admission {
 
 #[derive(Default, Debug)]
 struct Kind {
-    running: BTreeSet<(Duration, u64)>,
+    /// By their starts, each with its tenant.
+    running: BTreeMap<(Duration, u64), Option<Arc<str>>>,
+    succeeded_at: Duration,
     /// The longest job since the last failure.
     longest_success: Option<Duration>,
     /// The first and the last start since it was last idle for long.
@@ -172,7 +174,7 @@ impl Admission {
         }
         if job.needs_reserve
             && !name.is_empty()
-            && let Some(decision) = self.protect_reserve(now, &name)
+            && let Some(decision) = self.protect_reserve(now, &name, job.tenant)
         {
             return decision;
         }
@@ -188,10 +190,11 @@ impl Admission {
         let name = self.key(now, kind);
         (self.started, self.running) = (self.started + 1, self.running + 1);
         let (start, kind) = ((now, self.started), self.kind_mut(&name));
-        kind.running.insert(start);
+        let tenant = tenant.map(Arc::from);
+        kind.running.insert(start, tenant.clone());
         let recent = kind.activity.filter(|(_, last)| now < *last + ACTIVITY_MAX);
         kind.activity = Some((recent.map_or(now, |(first, _)| first), now));
-        Ticket { kind: name, tenant: tenant.map(Into::into), start }
+        Ticket { kind: name, tenant, start }
     }
 
     /// The delay for a refused job. It never exceeds the age of the trouble by much, so a short one ends soon.
@@ -221,10 +224,12 @@ impl Admission {
         }
         match ending {
             Ending::Succeeded => {
-                kind.longest_success = kind.longest_success.max(Some(took));
+                (kind.longest_success, kind.succeeded_at) =
+                    (kind.longest_success.max(Some(took)), now);
+                let was_exempt = kind.streaks_of(tenant.as_deref()).next().is_none();
                 let own = tenant.and_then(|it| kind.tenants.remove(&it)?.streak.probes);
                 let probes = std::mem::take(&mut kind.trouble.streak).probes.or(own);
-                probes.map(|_| Change::Recovered { kind: name })
+                probes.filter(|_| !was_exempt).map(|_| Change::Recovered { kind: name })
             }
             Ending::Failed { id, backoff_max, penalty } => {
                 kind.longest_success = None;
@@ -248,9 +253,17 @@ impl Admission {
     }
 
     /// `None` if the kind may take from the reserve.
-    fn protect_reserve(&mut self, now: Duration, name: &Arc<str>) -> Option<Decision> {
+    fn protect_reserve(
+        &mut self,
+        now: Duration,
+        name: &Arc<str>,
+        tenant: Option<&str>,
+    ) -> Option<Decision> {
         let kind = &self.kinds[name];
-        let Some((oldest, _)) = kind.running.first() else {
+        // The jobs of other tenants say nothing about this one, unless several have begun since the last success.
+        let is_apart = tenant.is_some() && !kind.may_hang_for_all();
+        let mut running = kind.running.iter().filter(|it| !is_apart || it.1.as_deref() == tenant);
+        let Some(((oldest, _), _)) = running.next() else {
             return self.would_fill_slots(now, kind).then_some(Decision::Refuse);
         };
         let oldest = now.saturating_sub(*oldest);
@@ -269,7 +282,7 @@ impl Admission {
 
     /// Whether a kind whose failures take long would join another long job, while a sound kind needs a slot.
     fn would_fill_slots(&self, now: Duration, kind: &Kind) -> bool {
-        let is_long = |it: &Kind| it.running.first().is_some_and(|it| now >= it.0 + COSTLY);
+        let is_long = |it: &Kind| it.running.keys().next().is_some_and(|it| now >= it.0 + COSTLY);
         let is_sound = |it: &Kind| it.longest_success.is_some() && it.is_active(now);
         kind.trouble.streak.probes.is_some()
             && kind.trouble.streak.cost >= COSTLY
@@ -296,6 +309,11 @@ impl Admission {
 }
 
 impl Kind {
+    fn may_hang_for_all(&self) -> bool {
+        let mut tenants = self.running.range((self.succeeded_at, 0)..).map(|it| it.1);
+        tenants.next().is_some_and(|first| tenants.any(|it| it != first))
+    }
+
     /// The streaks that may throttle a job. None does if its tenant has not failed since its last success.
     fn streaks_of(&mut self, tenant: Option<&str>) -> impl Iterator<Item = &mut Streak> {
         let own = tenant
@@ -441,6 +459,23 @@ mod tests {
         assert!(!starts(&mut all, 2_900, last) && starts(&mut all, 3_000, last));
         all.end(4_000 * MILLI, first, Ending::Succeeded);
         assert!(starts(&mut all, 5_000, retry("b")) && starts(&mut all, 5_000, last));
+    }
+
+    #[test]
+    fn a_tenant_that_hangs_does_not_keep_the_others_from_the_reserve_unless_several_do() {
+        let last = |tenant| Candidate { needs_reserve: true, tenant: Some(tenant), ..retry("a") };
+        for (hanging, sound_starts) in [(["x", "x", "x"], true), (["x", "y", "x"], false)] {
+            let mut all = Admission::new(true);
+            let sound = all.start(Duration::ZERO, "a", Some("sound"));
+            let _tickets = hanging.map(|it| all.start(MILLI, "a", Some(it)));
+            let _other = all.start(COSTLY, "b", None);
+            assert_eq!(
+                ["x", "new"].map(|it| starts(&mut all, 1_000, last(it))),
+                [false, sound_starts]
+            );
+            all.end(COSTLY + MILLI, sound, Ending::Succeeded);
+            assert!(starts(&mut all, 1_002, last("newer")));
+        }
     }
 
     #[test]

@@ -90,7 +90,7 @@ impl Job {
         self.guard.settle_and_wait(Verdict::Return).await
     }
 
-    /// Like [`give_back`](Self::give_back), with a delay of up to 12 h: the next delivery has the same attempt.
+    /// Like [`give_back`](Self::give_back), with a delay of 100 ms to 12 h: the next delivery has the same attempt.
     pub async fn snooze(self, delay: Duration) -> Result<Settled, QueueError> {
         let verdict = self.guard.report_snooze(delay, false);
         self.guard.settle_and_wait(verdict).await

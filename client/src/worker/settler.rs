@@ -24,6 +24,8 @@ use tokio::time::{Instant, sleep};
 
 /// How often a settlement may fail once the worker is stopping. The first call may have been about to time out.
 const FAILURES_WHILE_STOPPING_MAX: u32 = 2;
+/// Nothing else slows a job that keeps snoozing.
+const SNOOZE_MILLIS_MIN: u64 = 100;
 /// How long the worker remembers whether its queue has a back-off.
 const QUEUE_BACKOFF_CACHE_TIME: Duration = Duration::from_secs(10);
 
@@ -337,7 +339,8 @@ async fn snooze(
     (delay, holds_tenant): (Duration, bool),
     options: &WorkOptions,
 ) -> Result<Settled, QueueError> {
-    let (handle, delay_millis) = (lease.handle, millis(delay).clamp(1, LEASE_MILLIS_MAX));
+    let (handle, delay_millis) =
+        (lease.handle, millis(delay).clamp(SNOOZE_MILLIS_MIN, LEASE_MILLIS_MAX));
     match queue.settle(&[(handle, Settlement::Snooze { delay_millis, holds_tenant })]).await {
         Err(QueueError::TooOld) => {
             let reason = "it was snoozed, which counts as a failure below feature level 11";

@@ -1,7 +1,7 @@
 //! The text and JSON forms of rates and tenants, which the command line, HTTP, definitions and Python share.
 
 use crate::setting_table::SettingTable;
-use client::{HeldBack, HeldBy, Hlc, Rate, TenantInfo};
+use client::{HeldBack, Hlc, Rate, TenantInfo};
 use engine::limits::RATE_PERIOD_MILLIS_MAX;
 use serde_json::{Value, json};
 use server::quantities::Span;
@@ -69,21 +69,6 @@ pub fn held_back_json(held: Option<HeldBack>) -> Value {
         json!({"by": it.by.name(), "messages": it.messages, "until_millis": it.until.map(Hlc::millis)})
     })
     .into()
-}
-
-/// What follows "held back by" in a sentence.
-#[must_use]
-pub fn describe_hold(by: HeldBy) -> &'static str {
-    match by {
-        HeldBy::Snooze => "a snooze of the queue",
-        HeldBy::Concurrency => "the queue's concurrency limit",
-        HeldBy::Rate => "the queue's rate limit",
-        HeldBy::TenantSnooze => "a snooze of the tenant",
-        HeldBy::TenantConcurrency => "the tenant's concurrency limit",
-        HeldBy::TenantRate => "the tenant's rate limit",
-        HeldBy::TenantPause => "the tenant's pause",
-        _ => by.name(),
-    }
 }
 
 #[cfg(test)]

@@ -324,3 +324,50 @@ fn only_a_delivery_that_is_given_back_unstarted_is_refunded() {
         assert!(it.receive(9).0.is_empty());
     }
 }
+
+#[test]
+fn debts_and_snoozes_count_towards_their_queue_and_end_with_their_rate_or_queue() {
+    let mut it = Subject::with(|it| it.tenant_rate = Some(Rate::new(1, 86_400_000)));
+    let bytes = |it: &Subject| {
+        let reply = it
+            .queues
+            .feeder
+            .machine
+            .query(&Inquiry::DescribeInDetail { queue: "q".into() }.encode());
+        let details = Outcome::from_reply_with_details(&reply).unwrap().1;
+        details.into_iter().find_map(|it| {
+            if let queues::OutcomeDetail::Usage { bytes } = it { Some(bytes) } else { None }
+        })
+    };
+    let empty = bytes(&it).unwrap();
+    it.send_for("abc");
+    let held = it.receive(9).1;
+    it.settle(held[0], snooze(3_600_000, true));
+    it.act("q", Action::Purge);
+    assert_eq!(bytes(&it), Some(empty + 4 * 288));
+    it.queues = it.queues.restored();
+    assert_eq!(bytes(&it), Some(empty + 4 * 288));
+    let with_all = it.queues.snapshot().len();
+    it.change(|_| ());
+    it.queues.wait(1);
+    assert_eq!(bytes(&it), Some(empty + 288));
+    assert!(it.queues.snapshot().len() < with_all - 3 * 16);
+}
+
+#[test]
+fn the_snooze_of_a_tenant_that_is_ignored_does_not_hold_the_whole_queue() {
+    let mut it = Subject::with(|it| {
+        it.retention = queues::Retention {
+            max_deliveries: Some(1),
+            dead_letter: Some("g".into()),
+            ..Default::default()
+        }
+    });
+    assert_eq!(it.act("g", Action::Update(settings(|it| it.grouped = true))), Outcome::Done);
+    it.send_for("a");
+    let held = it.receive(1).1[0];
+    it.settle(held, Settlement::Reject);
+    let held = it.queues.lease("g", 1, LEASE).0[0];
+    it.act("g", Action::Settle(vec![(held, snooze(5_000, true))]));
+    assert_eq!(it.inquire(&Inquiry::HeldBack { queue: "g".into() }), Outcome::HeldBack(None));
+}

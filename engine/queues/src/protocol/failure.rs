@@ -74,7 +74,7 @@ impl FailureCause {
     pub fn reason(&self) -> Option<&str> {
         match self {
             Self::Nacked { reason } | Self::Rejected { reason } => reason.as_deref(),
-            Self::HeldBack(by) => Some(by.name_and_reason().1),
+            Self::HeldBack(by) => Some(by.reason()),
             Self::LeaseExpired | Self::Expired | Self::LimitLowered => None,
         }
     }
@@ -94,7 +94,7 @@ impl fmt::Display for FailureCause {
             Self::Nacked { reason: None } => "it was nacked without a reason",
             Self::LeaseExpired => "its lease expired",
             Self::Expired => "its time to live or its queue's maximum age ended",
-            Self::HeldBack(by) => by.name_and_reason().1,
+            Self::HeldBack(by) => by.reason(),
             Self::LimitLowered => "the limit of deliveries was lowered while it was delayed",
         })
     }

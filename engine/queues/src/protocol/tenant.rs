@@ -76,23 +76,36 @@ impl HeldBy {
     /// The name in JSON.
     #[must_use]
     pub fn name(self) -> &'static str {
-        self.name_and_reason().0
+        self.texts()[0]
     }
 
-    pub(super) fn name_and_reason(self) -> (&'static str, &'static str) {
-        macro_rules! named {
-            ($name:literal) => {
-                ($name, concat!("it expired while held back by ", $name))
+    /// What follows "held back by" in a sentence.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn description(self) -> &'static str {
+        self.texts()[1]
+    }
+
+    pub(super) fn reason(self) -> &'static str {
+        self.texts()[2]
+    }
+
+    fn texts(self) -> [&'static str; 3] {
+        macro_rules! texts {
+            ($name:literal, $text:literal) => {
+                [$name, $text, concat!("it expired while held back by ", $text)]
             };
         }
         match self {
-            Self::Snooze => named!("snooze"),
-            Self::Concurrency => named!("concurrency"),
-            Self::Rate => named!("rate"),
-            Self::TenantSnooze => named!("tenant_snooze"),
-            Self::TenantConcurrency => named!("tenant_concurrency"),
-            Self::TenantRate => named!("tenant_rate"),
-            Self::TenantPause => named!("tenant_pause"),
+            Self::Snooze => texts!("snooze", "a snooze"),
+            Self::Concurrency => texts!("concurrency", "the queue's concurrency limit"),
+            Self::Rate => texts!("rate", "the queue's rate limit"),
+            Self::TenantSnooze => texts!("tenant_snooze", "a snooze of the tenant"),
+            Self::TenantConcurrency => {
+                texts!("tenant_concurrency", "the tenant's concurrency limit")
+            }
+            Self::TenantRate => texts!("tenant_rate", "the tenant's rate limit"),
+            Self::TenantPause => texts!("tenant_pause", "the tenant's pause"),
         }
     }
 }

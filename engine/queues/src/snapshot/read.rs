@@ -303,9 +303,11 @@ impl State {
         queue.history = head.history.unwrap_or_default();
         (queue.removals, queue.routing) = (head.removals, head.routing);
         (queue.tolerated, queue.pace) = (head.tolerated, head.pace);
+        let ledgers = [head.pace.rate_version, head.pace.ledger];
         head.counters.into_iter().for_each(|counters| queue.topic_mut().counters = counters);
         let abandoned_at = queue.history.abandoned_at;
         self.queues.set_abandon_timer(id, abandoned_at);
+        ledgers.into_iter().filter(|it| *it > 0).for_each(|it| self.open_ledger(id, it));
         head.retention
     }
 

@@ -22,7 +22,7 @@ impl State {
         let pace: Pace = reader.value("a queue's pace")?;
         let latest = pace.debt_end.max(pace.snoozed_until).max(pace.held_until.unwrap_or_default());
         let is_valid = latest.0 <= STAMP_MAX
-            && pace.rate_version.max(pace.turn_without_tenant) <= self.turn_last
+            && pace.rate_version.max(pace.ledger).max(pace.turn_without_tenant) <= self.turn_last
             && (may_deliver || pace == Pace::default());
         reader.check(is_valid, "a queue's rate or snooze is out of range")?;
         Ok(pace)
@@ -53,8 +53,14 @@ impl State {
         reader: &mut SnapshotReader<'_>,
     ) -> Result<(), RestoreError> {
         let debt: Debt = reader.value("a tenant's debt")?;
-        let is_valid = debt.end.0.0 <= STAMP_MAX && debt.end.1.index.0 <= self.turn_last;
-        reader.check(is_valid && self.pacing.debts.insert(debt), "a tenant's debt is invalid")
+        let is_valid =
+            debt.end.0.0 <= STAMP_MAX && debt.end.1.index.0.max(debt.ledger) <= self.turn_last;
+        let queue = self.pacing.ledgers.get(&debt.ledger).and_then(|it| it.queue);
+        reader.check(is_valid && self.add_debt(debt), "a tenant's debt is invalid")?;
+        queue
+            .into_iter()
+            .for_each(|id| self.accounts.recount(&mut self.queues, &self.send_keys, id));
+        Ok(())
     }
 
     /// All messages must have been restored. Changes nothing if it fails.

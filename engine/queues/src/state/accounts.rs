@@ -97,6 +97,7 @@ fn base_state_bytes(queue: &Queue) -> u64 {
         + queue.urgency.extension_bytes
         + queue.tenants.as_ref().map_or(0, |tenants| tenants.bytes)
         + queue.overrides.bytes
+        + queue.debts * weight::TENANT_DEBT_BYTES
         + queue.topic.as_ref().map_or(0, |topic| topic.bytes)
 }
 

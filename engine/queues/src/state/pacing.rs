@@ -6,7 +6,7 @@ use crate::protocol::tenant::TenantLimits;
 use crate::store::expiring::{ExpiringRecord, ExpiringTable, Expiry, ScopedKeyHash};
 use crate::store::garbage::Garbage;
 use crate::store::message::QueueId;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
@@ -22,8 +22,10 @@ pub(crate) struct Pace {
     pub(crate) snoozed_until: Hlc,
     /// While one of those two allows no delivery: the time of the timer that ends that.
     pub(crate) held_until: Option<Hlc>,
-    /// Changes with `tenant_rate`, which forgives all debts under the old rate.
+    /// Changes with `tenant_rate`, which forgives all debts under the old rate. It is the number of their ledger.
     pub(crate) rate_version: u64,
+    /// The ledger of its tenants' other debts; 0 until the first.
+    pub(crate) ledger: u64,
     /// The turn that the messages without a tenant share.
     pub(crate) turn_without_tenant: u64,
 }
@@ -71,6 +73,7 @@ impl Overrides {
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct Debt {
     pub(crate) key: ScopedKeyHash,
+    pub(crate) ledger: u64,
     /// A turn's number stands for the position, since one command can make many.
     pub(crate) end: Expiry,
 }
@@ -89,10 +92,21 @@ impl ExpiringRecord for Debt {
     }
 }
 
+/// Debts that count towards one queue, and end together.
+#[derive(Default, Debug)]
+pub(crate) struct Ledger {
+    /// `None` once it is closed.
+    pub(crate) queue: Option<QueueId>,
+    pub(crate) ends: BTreeSet<Expiry>,
+}
+
 /// The cluster's part.
 #[derive(Debug)]
 pub(crate) struct Pacing {
     pub(crate) debts: ExpiringTable<Debt>,
+    pub(crate) ledgers: BTreeMap<u64, Ledger>,
+    /// The closed ledgers, whose debts are freed in steps.
+    pub(crate) closed: BTreeSet<u64>,
     /// The queues that are held or have held tenants, by their next deadline and their name.
     pub(crate) timers: BTreeMap<(Hlc, Arc<str>), QueueId>,
     /// The number of overrides in all queues.
@@ -101,7 +115,8 @@ pub(crate) struct Pacing {
 
 impl Pacing {
     pub(crate) fn new() -> Self {
-        Self { debts: ExpiringTable::new(), timers: BTreeMap::new(), overrides: 0 }
+        let (ledgers, closed, timers) = Default::default();
+        Self { debts: ExpiringTable::new(), ledgers, closed, timers, overrides: 0 }
     }
 
     /// The numbers of debts and of overrides.
@@ -117,5 +132,6 @@ impl Pacing {
     pub(crate) fn discard(self, garbage: &mut Garbage) {
         self.debts.discard(garbage);
         garbage.add(self.timers);
+        self.ledgers.into_values().for_each(|it| garbage.add(it.ends));
     }
 }

@@ -153,6 +153,8 @@ pub(crate) struct Queue {
     pub(crate) tenants: Option<Box<Tenants>>,
     pub(crate) overrides: Overrides,
     pub(crate) pace: Pace,
+    /// The number of its tenants' debts.
+    pub(crate) debts: u64,
     /// Its entry among the timers of `pacing`.
     pub(crate) hold_timer: Option<Hlc>,
     /// The number of other queues and dead letters that refer to this queue's id; see `catalog`.

@@ -60,7 +60,6 @@ impl State {
             + self.id_ranges.state_bytes()
             + self.send_keys.state_bytes()
             + self.schedules.state_bytes()
-            + self.pacing.debts.weight() * weight::TENANT_DEBT_BYTES
             + calls * weight::CALL_RECORD_BYTES;
         PoolUse::new(
             Pool::State,

@@ -4,6 +4,8 @@
 //! whether a message is eligible never depends on the time of a read. Whatever can make a message eligible wakes
 //! watchers. Next: `protocol::rate` for the arithmetic, `state::pacing` for the state.
 
+mod debts;
+
 use crate::protocol::message::ReceiveMode;
 use crate::protocol::outcome::Refusal;
 use crate::protocol::rate::{Rate, whole_millis};
@@ -11,13 +13,13 @@ use crate::protocol::response::RefusalCause;
 use crate::protocol::settings::QueueSettings;
 use crate::protocol::tenant::TenantLimits;
 use crate::state::State;
-use crate::state::pacing::{Debt, Override};
+use crate::state::pacing::Override;
 use crate::store::expiring::ScopedKeyHash;
 use crate::store::message::{MessageState, QueueId, Slot};
 use crate::store::tenancy::Turn;
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use engine::hlc::Hlc;
-use engine::ids::{LogIndex, Position};
 use engine::limits::bounds::{HOLDS_ENDED_PER_ENTRY_MAX, OVERRIDES_PER_QUEUE_MAX};
 
 /// A rate allows further deliveries as time passes, which is no event. So a receive that leaves some wakes this many
@@ -53,7 +55,7 @@ impl State {
     pub(super) fn charge_tenant(&mut self, id: QueueId, tenant: &str) {
         if let Some((rate, version)) = self.queues[id].rate_of(tenant) {
             let key = self.rate_key(version, tenant);
-            self.set_debt(key, rate.charge(self.debt_end(key), self.now, 1));
+            self.set_debt(id, Some(version), key, rate.charge(self.debt_end(key), self.now, 1));
         }
     }
 
@@ -70,7 +72,7 @@ impl State {
         let (key, now) = (self.rate_key(version, &name), whole_millis(self.now));
         if self.debt_end(key) > now {
             let end = rate.refund(self.debt_end(key));
-            self.set_debt(key, if end > now { end } else { Hlc::ZERO });
+            self.set_debt(id, Some(version), key, if end > now { end } else { Hlc::ZERO });
             if let Some(Turn::Held { .. }) = self.queues[id].tenant(&name).turn() {
                 self.reconsider(id, Some(&name));
             }
@@ -114,26 +116,17 @@ impl State {
         let scope = [1, self.queues[id].mask.home().all(), self.queues[id].history.created.0];
         self.queues.id_scope().hash_scoped(&scope.map(u64::to_le_bytes).concat(), tenant)
     }
-
-    fn debt_end(&self, key: ScopedKeyHash) -> Hlc {
-        self.pacing.debts.find(key, whole_millis(self.now)).map_or(Hlc::ZERO, |it| it.end.0)
-    }
-
-    fn set_debt(&mut self, key: ScopedKeyHash, end: Hlc) {
-        self.pacing.debts.evict_for_insert(key, whole_millis(self.now));
-        if end != Hlc::ZERO {
-            let serial = Position { index: LogIndex(self.next_turn_number()), offset: 0 };
-            self.pacing.debts.insert(Debt { key, end: (end, serial) });
-        }
-    }
 }
 
 /// Holds, and their timers.
 impl State {
-    /// Holds back the tenant of a message, or else its queue, until at least this time.
+    /// Holds back the tenant of a message, or else its queue, until at least this time. An ignored tenant holds nothing.
     pub(super) fn snooze_tenant(&mut self, slot: Slot, until: Hlc) {
         let id = self.messages[slot].queue;
-        let tenant = self.queues[id].tenant_of(&self.messages, slot).cloned();
+        let tenant = self.messages.tenant(slot).cloned();
+        if tenant.is_some() && !self.queues[id].serves_tenants() {
+            return;
+        }
         let before = match &tenant {
             Some(name) => self.tenant_snoozed_until(id, name),
             None => self.queues[id].pace.snoozed_until,
@@ -144,7 +137,7 @@ impl State {
     /// Zero ends it.
     pub(super) fn set_snooze(&mut self, id: QueueId, tenant: Option<&Arc<str>>, until: Hlc) {
         match tenant {
-            Some(name) => self.set_debt(self.snooze_key(id, name), until),
+            Some(name) => self.set_debt(id, None, self.snooze_key(id, name), until),
             None => self.queues[id].pace.snoozed_until = until,
         }
         self.reconsider(id, tenant);
@@ -198,7 +191,9 @@ impl State {
             self.reconsider(id, tenant.cloned().as_ref());
             ended += 1;
         }
-        self.pacing.debts.free_expired(whole_millis(self.now), &self.messages.work, drop);
+        if self.pacing.debts.weight() > 0 {
+            self.free_debts();
+        }
     }
 
     /// Checks that the timers are those of the queues' holds.
@@ -211,6 +206,10 @@ impl State {
                 assert!(timer == Some(&id), "holds_have_timers");
                 timers += 1;
             }
+            let ledgers = BTreeSet::from([queue.pace.rate_version, queue.pace.ledger]);
+            let own = ledgers.iter().filter_map(|it| self.pacing.ledgers.get(it));
+            let own = own.filter(|it| it.queue == Some(id)).map(|it| it.ends.len() as u64);
+            assert!(queue.debts == own.sum::<u64>(), "counts_agree");
             overrides += queue.overrides.all().len() as u64;
         }
         assert!(timers == self.pacing.timers.len(), "holds_have_timers");
@@ -236,6 +235,7 @@ impl State {
             self.reconsider_queue(id);
         }
         if is_new_tenant_rate {
+            self.close_ledger(self.queues[id].pace.rate_version);
             self.queues[id].pace.rate_version = self.next_turn_number();
             self.schedule_hold(id);
         }
@@ -264,6 +264,9 @@ impl State {
             }
         }
         let same_rate = old.filter(|it| it.limits.rate == limits.rate);
+        if let Some(old) = old.filter(|_| same_rate.is_none()) {
+            self.set_debt(id, None, self.rate_key(old.rate_version, name), Hlc::ZERO);
+        }
         let rate_version = same_rate.map_or_else(|| self.next_turn_number(), |it| it.rate_version);
         self.queues[id].overrides.set(name, is_kept.then_some(Override { limits, rate_version }));
         self.pacing.overrides =
@@ -278,6 +281,8 @@ impl State {
     pub(super) fn forget_limits(&mut self, id: QueueId) {
         self.pacing.overrides -= self.queues[id].overrides.all().len() as u64;
         self.queues[id].pace.held_until = None;
+        self.close_ledger(self.queues[id].pace.rate_version);
+        self.close_ledger(self.queues[id].pace.ledger);
         self.schedule_hold(id);
     }
 }

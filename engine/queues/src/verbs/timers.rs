@@ -131,7 +131,8 @@ impl State {
             .filter(|_| !self.legacy.forgetting_has_no_timer());
         let replay = self.next_replay().map(|_| Hlc::ZERO);
         let discard = if self.dropped.count > 0 { self.next_discard_deadline() } else { None };
-        let limit = self.pacing.first_timer().map(|(at, _)| at);
+        let closed = self.pacing.closed.first().map(|_| Hlc::ZERO);
+        let limit = closed.or(self.pacing.first_timer().map(|(at, _)| at));
         [
             hold,
             limit,

@@ -1,13 +1,14 @@
-//! The messages that a limit holds back for good, or until they expire.
+//! The messages that a limit holds back for long, or until they expire.
 
 use super::Finding;
 use super::Urgency::{Later, Soon};
-use crate::tenant_forms::describe_hold;
 use client::{Client, HeldBack, HeldBy, QueueInfo};
 use server::shell::quoted;
 
 /// Each takes two queries.
 const QUEUES_MAX: usize = 1_000;
+/// A snooze of a whole queue is reported if it lasts longer than this.
+const SNOOZE_MILLIS_MAX: u64 = 10 * 60_000;
 
 /// Judges each queue by its oldest available message, and by as many tenants as one read shows to this user.
 pub async fn limit_findings(client: &Client, all: &[QueueInfo], now_millis: u64) -> Vec<Finding> {
@@ -32,9 +33,15 @@ fn finding(queue: &QueueInfo, held: HeldBack, now_millis: u64) -> Option<Finding
     // Backticks mark the command to run, so a name that contains one could inject a command.
     let (name, count) = (queue.name.replace('`', "?"), held.messages);
     let what =
-        format!("{count} message(s) in queue `{name}` are held back by {}", describe_hold(held.by));
+        format!("{count} message(s) in queue `{name}` are held back by {}", held.by.description());
     let look = match held.by {
-        HeldBy::Snooze | HeldBy::Rate => format!("see `posthaste queue show {}`", quoted(&name)),
+        HeldBy::Snooze if expires || wait_millis > SNOOZE_MILLIS_MAX => {
+            return Some(Soon.new_finding(
+                what,
+                format!("to end that, run `posthaste tenant wake {}`", quoted(&name)),
+            ));
+        }
+        HeldBy::Rate => format!("see `posthaste queue show {}`", quoted(&name)),
         _ => format!("see `posthaste tenant list {}`", quoted(&name)),
     };
     match expires {

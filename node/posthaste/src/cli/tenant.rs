@@ -7,7 +7,7 @@ use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
 use client::{Client, HeldBack, HeldBy, TenantInfo, TenantLimits};
 use node::cli::setting_table::SettingTable;
-use node::cli::tenant_forms::{describe_hold, rate_text, tenant_json};
+use node::cli::tenant_forms::{rate_text, tenant_json};
 use serde_json::{Value, json};
 
 #[derive(Subcommand, Debug)]
@@ -84,7 +84,8 @@ fn row(it: &TenantInfo) -> (Value, Vec<String>) {
     let counts = [it.available, it.leased, it.delayed].map(|count| count.to_string());
     let states = [describe_limits(it.limits), it.held_back.map(describe_held_back)];
     let states = states.map(|text| text.unwrap_or_else(|| "-".to_owned()));
-    (tenant_json(it), [it.name.clone()].into_iter().chain(counts).chain(states).collect())
+    let name = if it.name == it.name.trim() { it.name.clone() } else { format!("{:?}", it.name) };
+    (tenant_json(it), [name].into_iter().chain(counts).chain(states).collect())
 }
 
 async fn limit(
@@ -112,5 +113,5 @@ pub(super) fn describe_held_back(held: HeldBack) -> String {
     let is_rate = matches!(held.by, HeldBy::Rate | HeldBy::TenantRate);
     let what = if is_rate { "which delivers them all by" } else { "until" };
     let until = held.until.map(|it| format!(", {what} {}", format_timestamp(it)));
-    format!("{}{}", describe_hold(held.by), until.unwrap_or_default())
+    format!("{}{}", held.by.description(), until.unwrap_or_default())
 }

@@ -92,7 +92,7 @@ pub(super) struct WorkArgs {
     /// Exit when no program runs and no message is available or held back by a limit
     #[arg(long)]
     until_empty: bool,
-    /// With --until-empty, exit with 1 if a job has failed, or the queue is paused or does not exist
+    /// With --until-empty, exit with 1 if a job has failed or is still snoozed, or the queue is paused or does not exist
     #[arg(long, requires = "until_empty")]
     exit_code: bool,
 }
@@ -190,6 +190,11 @@ async fn why_work_is_left(queue: &Queue, program: &Program) -> Option<String> {
         (Ok(it), _) if it.settings.paused => {
             Some(format!("queue `{}` is paused; run `posthaste queue resume`", queue.name()))
         }
+        (Ok(it), 0) if it.info.delayed > 0 && program.snoozes() > 0 => Some(format!(
+            "{} job(s) were snoozed, and {} are still delayed",
+            program.snoozes(),
+            it.info.delayed
+        )),
         (_, 0) => None,
         (_, failures) => Some(format!("{failures} job(s) failed")),
     }

@@ -49,6 +49,7 @@ async fn a_program_snoozes_by_its_exit_code_and_its_worker_waits_for_what_a_limi
     follow(&[
         ("p queue create q --max-deliveries 1 --tenant-rate 4/s; seq 4 | p send q - --tenant acme", &[]),
         (&format!("{work} --snooze 100ms --hold-tenant -- sh -c 'test -e seen || {{ touch seen; exit 75; }}; echo $POSTHASTE_TENANT $POSTHASTE_ATTEMPT >> log' && uniq -c log"), &["is snoozed for 100ms", "4 acme 1"]),
+        (&format!("p send q x; p send q y; {work} --snooze 1h --hold-tenant -- sh -c 'exit 75' & until p doctor | grep wake; do sleep 0.1; done; p tenant wake q; wait $!"), &["`posthaste tenant wake q`", "2 job(s) were snoozed", "exit 1"]),
         (&format!("{work} --reject-on 75 -- true"), &["in both", "exit 2"]),
         ("p queue create g --grouped --rate 4/s; seq 3 | p send g - --group a; p work g --until-empty -- cat", &["123"]),
     ]).await;
@@ -132,6 +133,7 @@ async fn listing_tenants_needs_the_permission_to_browse_and_changing_them_that_t
             queue.limit_tenant("acme", |it| it.concurrency = Some(1)).await.err(),
             queue.wake(None).await.err(),
         ];
+        errors[1].iter().for_each(|it| assert_contains(&it.to_string(), "manage"));
         let kinds = errors.map(|it| it.map(|error| error.kind()));
         assert_eq!(
             kinds,

@@ -48,7 +48,8 @@ impl State {
     pub(in crate::verbs) fn held_back(&self, slot: Slot) -> Option<HeldBack> {
         let id = self.messages[slot].queue;
         let tenant = self.queues[id].tenant_of(&self.messages, slot);
-        let held = tenant.and_then(|it| self.tenant_held_back(id, it));
+        let is_snoozed = self.queues[id].pace.snoozed_until > self.now;
+        let held = tenant.filter(|_| !is_snoozed).and_then(|it| self.tenant_held_back(id, it));
         held.or_else(|| self.queue_held_back(id))
             .filter(|_| self.messages[slot].state() == MessageState::Available)
     }

@@ -66,6 +66,7 @@ pub(super) struct Program {
     fault: OnceLock<String>,
     is_stopping: watch::Sender<bool>,
     failures: AtomicU64,
+    snoozes: AtomicU64,
     has_succeeded: AtomicBool,
     shortage_warning: Once,
     leftover_warning: Once,
@@ -92,6 +93,7 @@ impl Program {
             fault: OnceLock::new(),
             is_stopping: watch::Sender::new(false),
             failures: AtomicU64::new(0),
+            snoozes: AtomicU64::new(0),
             has_succeeded: AtomicBool::new(false),
             shortage_warning: Once::new(),
             leftover_warning: Once::new(),
@@ -104,6 +106,10 @@ impl Program {
 
     pub(super) fn failures(&self) -> u64 {
         self.failures.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn snoozes(&self) -> u64 {
+        self.snoozes.load(Ordering::Relaxed)
     }
 
     /// Begins the grace period.
@@ -155,6 +161,8 @@ impl Program {
             (JobEnd::Rejected(reason), _) => JobEnd::Rejected(with_stderr(reason, &stderr)),
             (end, _) => end,
         };
+        let is_snoozed = matches!(end, JobEnd::Snooze(_) | JobEnd::SnoozeTenant(_));
+        self.snoozes.fetch_add(is_snoozed.into(), Ordering::Relaxed);
         self.failures.fetch_add(
             matches!(end, JobEnd::Failed(_) | JobEnd::Rejected(_)).into(),
             Ordering::Relaxed,

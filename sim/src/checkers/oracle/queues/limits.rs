@@ -21,16 +21,16 @@ enum Debt {
     Snooze(QueueNumber, LogIndex, String),
 }
 
-/// The ends of all debts, each with a number that breaks ties.
+/// The ends of all debts, each with a number that breaks ties, and its ledger.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Debts {
-    ends: BTreeMap<Debt, (Hlc, u64)>,
+    ends: BTreeMap<Debt, (Hlc, u64, u64)>,
     number_last: u64,
 }
 
 impl Debts {
-    pub(super) fn len(&self) -> u64 {
-        self.ends.len() as u64
+    pub(super) fn count_of(&self, queue: &Queue) -> u64 {
+        self.ends.values().filter(|it| queue.has_ledger(it.2)).count() as u64
     }
 
     fn forget_first_ended(&mut self, now: Hlc) -> bool {
@@ -60,6 +60,10 @@ fn allowed_at(rate: Rate, debt_end: Hlc, deliveries: u64) -> Option<Hlc> {
 }
 
 impl Queue {
+    fn has_ledger(&self, number: u64) -> bool {
+        [self.tenants.rate_version, self.tenants.ledger].contains(&number)
+    }
+
     fn concurrency_of(&self, tenant: &str) -> Option<u32> {
         self.tenants.limits_of(tenant).concurrency.or(self.settings.tenant_concurrency)
     }
@@ -105,14 +109,29 @@ impl QueueModel {
         self.debts.ends.get(debt).map_or(Hlc::ZERO, |it| it.0)
     }
 
-    fn set_end(&mut self, debt: Debt, end: Hlc) {
+    fn set_end(&mut self, queue: QueueNumber, debt: Debt, end: Hlc) {
         if self.debts.ends.remove(&debt).is_none() {
             self.debts.forget_first_ended(self.whole_millis());
         }
         if end != Hlc::ZERO {
-            let number = self.next_number();
-            self.debts.ends.insert(debt, (end, number));
+            if self.queues[queue].tenants.ledger == 0 {
+                self.queues[queue].tenants.ledger = self.next_number();
+            }
+            let (number, tenants) = (self.next_number(), &self.queues[queue].tenants);
+            let ledger = match debt {
+                Debt::Rate(version, _) if version == tenants.rate_version => version,
+                _ => tenants.ledger,
+            };
+            self.debts.ends.insert(debt, (end, number, ledger));
         }
+    }
+
+    /// Forgets one of the debts that no queue has any more.
+    fn forget_first_orphan(&mut self) -> bool {
+        let is_kept = |ledger| self.numbers.values().any(|it| self.queues[*it].has_ledger(ledger));
+        let orphans = self.debts.ends.iter().filter(|it| !is_kept(it.1.2));
+        let first = orphans.min_by_key(|it| (it.1.2, it.1)).map(|it| it.0.clone());
+        first.is_some_and(|it| self.debts.ends.remove(&it).is_some())
     }
 
     fn tenant_rate(&self, queue: QueueNumber, tenant: &str) -> Option<(Rate, Debt)> {
@@ -151,7 +170,7 @@ impl QueueModel {
     pub(super) fn charge_tenant(&mut self, queue: QueueNumber, tenant: &str) {
         if let Some((rate, debt)) = self.tenant_rate(queue, tenant) {
             let end = Hlc(self.end_of(&debt).max(self.whole_millis()).0 + interval(rate));
-            self.set_end(debt, end);
+            self.set_end(queue, debt, end);
         }
     }
 
@@ -167,7 +186,7 @@ impl QueueModel {
             && self.end_of(&debt) > now
         {
             let end = Some(earlier(rate, self.end_of(&debt))).filter(|it| *it > now);
-            self.set_end(debt, end.unwrap_or_default());
+            self.set_end(queue, debt, end.unwrap_or_default());
             if let Some(Turn::Held(..)) = self.queues[queue].tenants.turns.get(&name) {
                 self.reconsider(queue, Some(&name));
             }
@@ -202,6 +221,10 @@ impl QueueModel {
     }
 
     pub(super) fn snooze_tenant(&mut self, queue: QueueNumber, position: Position, until: Hlc) {
+        let has_tenant = self.message(queue, position).is_some_and(|it| it.tenant.is_some());
+        if has_tenant && self.tenant_at(queue, position).is_none() {
+            return;
+        }
         let tenant = self.tenant_at(queue, position);
         let until = until.max(self.pace_of(queue, tenant.as_deref()).0);
         self.set_snooze(queue, tenant.as_deref(), until);
@@ -209,7 +232,7 @@ impl QueueModel {
 
     pub(super) fn set_snooze(&mut self, queue: QueueNumber, tenant: Option<&str>, until: Hlc) {
         match tenant {
-            Some(name) => self.set_end(self.snooze_of(queue, name), until),
+            Some(name) => self.set_end(queue, self.snooze_of(queue, name), until),
             None => self.queues[queue].pace.snoozed_until = until,
         }
         self.reconsider(queue, tenant);
@@ -232,7 +255,7 @@ impl QueueModel {
             self.reconsider(queue, tenant.as_deref());
         }
         for _ in 0..FORGOTTEN_PER_ENTRY_MAX.get() {
-            if !self.debts.forget_first_ended(self.whole_millis()) {
+            if !self.debts.forget_first_ended(self.whole_millis()) && !self.forget_first_orphan() {
                 break;
             }
         }
@@ -272,6 +295,9 @@ impl QueueModel {
             let version = same.map_or_else(|| self.next_number(), |it| it.1);
             self.queues[queue].tenants.overrides.insert(tenant.into(), (limits, version));
         }
+        if let Some((_, version)) = old.filter(|it| it.0.rate != limits.rate) {
+            self.set_end(queue, Debt::Rate(version, tenant.into()), Hlc::ZERO);
+        }
         self.renew_turn(queue, tenant);
         self.note_settings_changed(queue);
         Ok(())
@@ -303,6 +329,7 @@ impl QueueModel {
 
     pub(super) fn message_held_by(&self, queue: QueueNumber, it: &QueuedMessage) -> Option<HeldBy> {
         let tenant = self.queues[queue].tenant_of(it);
+        let tenant = tenant.filter(|_| self.queues[queue].pace.snoozed_until <= self.now);
         let own = tenant.and_then(|name| self.held_by(queue, Some(name)));
         own.or_else(|| self.held_by(queue, None))
             .filter(|_| it.holder == HoldState::Nobody)

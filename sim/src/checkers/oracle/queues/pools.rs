@@ -225,7 +225,9 @@ impl QueueModel {
         let queue = &self.queues[queue];
         let subscriptions =
             self.topics.subscriptions_of(&queue.name).take_while(|_| queue.is_topic);
-        queue_bytes(queue) + subscriptions.map(|it| subscription_bytes(&it.settings)).sum::<u64>()
+        queue_bytes(queue)
+            + self.debts.count_of(queue) * weight::TENANT_DEBT_BYTES
+            + subscriptions.map(|it| subscription_bytes(&it.settings)).sum::<u64>()
     }
 
     fn bytes_with_keys(&self, queue: QueueNumber) -> u64 {
@@ -277,7 +279,6 @@ impl QueueModel {
         let queues: u64 = self.queues_and_topics().map(|it| self.bytes_without_keys(*it)).sum();
         let records = keys.total_weight()
             + self.id_ranges.state_bytes
-            + self.debts.len() * weight::TENANT_DEBT_BYTES
             + (calls.total_weight() + receives.total_weight()) * weight::CALL_RECORD_BYTES;
         let used =
             queues + self.removed_id_count() * weight::DEDUP_ID_BYTES + records + sessions_bytes;

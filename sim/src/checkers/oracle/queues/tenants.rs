@@ -36,6 +36,7 @@ pub(super) struct Tenants {
     /// Their own limits, each with the version of its rate.
     pub(super) overrides: BTreeMap<String, (TenantLimits, u64)>,
     pub(super) rate_version: u64,
+    pub(super) ledger: u64,
 }
 
 impl Tenants {
