@@ -334,12 +334,12 @@ fn debts_and_snoozes_count_towards_their_queue_and_end_with_their_rate_or_queue(
             .feeder
             .machine
             .query(&Inquiry::DescribeInDetail { queue: "q".into() }.encode());
-        let details = Outcome::from_reply_with_details(&reply).unwrap().1;
+        let details = Outcome::from_reply_with_details(&reply)?.1;
         details.into_iter().find_map(|it| {
             if let queues::OutcomeDetail::Usage { bytes } = it { Some(bytes) } else { None }
         })
     };
-    let empty = bytes(&it).unwrap();
+    let empty = bytes(&it).expect("a description");
     it.send_for("abc");
     let held = it.receive(9).1;
     it.settle(held[0], snooze(3_600_000, true));

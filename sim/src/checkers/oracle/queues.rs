@@ -32,6 +32,7 @@ mod room;
 mod routing;
 mod situations;
 mod size_limit;
+mod tenancy;
 mod tenants;
 mod topic_reads;
 mod topics;

@@ -3,7 +3,7 @@
 use super::QueueModel;
 use super::operations::Refused;
 use super::queue::{HoldState, Queue, QueueNumber, QueuedMessage};
-use super::tenants::Turn;
+use super::tenancy::Turn;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Position};
 use engine::limits::bounds::{
@@ -37,14 +37,6 @@ impl Debts {
         let first = self.ends.iter().min_by_key(|it| it.1).filter(|it| it.1.0 <= now);
         first.map(|it| it.0.clone()).is_some_and(|it| self.ends.remove(&it).is_some())
     }
-}
-
-/// The rate and the snooze of a whole queue.
-#[derive(Clone, Copy, Default, Debug)]
-pub(super) struct Pace {
-    debt_end: Hlc,
-    snoozed_until: Hlc,
-    pub(super) held_until: Option<Hlc>,
 }
 
 /// The time that one delivery takes, in timestamps.

@@ -1,8 +1,7 @@
 //! One queue of the reference model: its messages in order, their leases and delays, and which of them a receive gets.
 
 use super::job::Job;
-use super::limits::Pace;
-use super::tenants::Tenants;
+use super::tenancy::{Pace, Tenants};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
 use engine::limits::usage::weight;
