@@ -12,6 +12,8 @@ from ._errors import InvalidArgumentError
 from ._types import Duration
 
 DELAY_SECONDS_MAX = 12 * 60 * 60
+# For an answer without the header Retry-After.
+_SNOOZE_SECONDS_DEFAULT = 30
 # Leaves room for the place within the 512 bytes that a dead letter keeps.
 _EXCEPTION_BYTES_MAX = 300
 _LIBRARY_PATHS = (os.path.dirname(os.__file__) + os.sep, os.path.dirname(__file__) + os.sep, "<frozen")
@@ -46,10 +48,11 @@ class Snooze(Exception):
 
     __module__ = "posthaste"
 
-    def __init__(self, delay: Duration, tenant: bool = False) -> None:
+    def __init__(self, delay: Duration | None, tenant: bool = False) -> None:
         super().__init__(delay, tenant)
         if not isinstance(tenant, bool):
             raise TypeError(f"Snooze takes tenant=True, for the tenant of its own message, and not {tenant!r}")
+        delay = _SNOOZE_SECONDS_DEFAULT if delay is None or delay == "" else delay
         delay = _retry_after(delay) if isinstance(delay, str) else delay
         # A delay that is computed from a date may have passed.
         has_passed = isinstance(delay, int | float) and delay < 0 or isinstance(delay, timedelta) and delay.days < 0

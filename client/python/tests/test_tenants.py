@@ -142,7 +142,7 @@ async def test_handlers_and_receivers_snooze_and_limits_are_changed_one_by_one(c
         assert [(it["delayed"], it["held_back"]) for it in await queue.tenants()] == [(1, None)]
         with pytest.raises(TypeError, match="concurrency, rate$"):
             await queue.limit_tenant("acme", tags={})
-    assert [posthaste.Snooze(it).seconds for it in (-1, "120", "2m", "Fri, 01 Jan 2021 09:30:00 GMT")] == [0, 120, 120, 0]
+    assert [posthaste.Snooze(it).seconds for it in (None, -1, "120", "2m", "Fri, 01 Jan 2021 09:30:00 GMT")] == [30, 0, 120, 120, 0]
     with pytest.raises(TypeError, match="tenant=True"):
         posthaste.Snooze(1, tenant="acme")
     client.queue("ids").send("x", tenant=17)

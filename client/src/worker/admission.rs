@@ -261,7 +261,11 @@ impl Admission {
     ) -> Option<Decision> {
         let kind = &self.kinds[name];
         // The jobs of other tenants say nothing about this one, unless several have begun since the last success.
-        let is_apart = tenant.is_some() && !kind.may_hang_for_all();
+        let second = kind.second_suspect_since();
+        let is_apart = tenant.is_some() && second.is_none();
+        if let Some(since) = second.filter(|it| tenant.is_some() && now < *it + PATIENCE) {
+            return Some(Decision::Wait(since + PATIENCE - now));
+        }
         let mut running = kind.running.iter().filter(|it| !is_apart || it.1.as_deref() == tenant);
         let Some(((oldest, _), _)) = running.next() else {
             return self.would_fill_slots(now, kind).then_some(Decision::Refuse);
@@ -309,9 +313,11 @@ impl Admission {
 }
 
 impl Kind {
-    fn may_hang_for_all(&self) -> bool {
-        let mut tenants = self.running.range((self.succeeded_at, 0)..).map(|it| it.1);
-        tenants.next().is_some_and(|first| tenants.any(|it| it != first))
+    /// When a job of a second tenant began, among those that run and have begun since the last success.
+    fn second_suspect_since(&self) -> Option<Duration> {
+        let mut jobs = self.running.range((self.succeeded_at, 0)..);
+        let (_, first) = jobs.next()?;
+        jobs.find(|it| it.1 != first).map(|((start, _), _)| *start)
     }
 
     /// The streaks that may throttle a job. None does if its tenant has not failed since its last success.
@@ -468,6 +474,9 @@ mod tests {
             let mut all = Admission::new(true);
             let sound = all.start(Duration::ZERO, "a", Some("sound"));
             let _tickets = hanging.map(|it| all.start(MILLI, "a", Some(it)));
+            assert!(
+                sound_starts || matches!(all.decide(9 * MILLI, last("new")), Decision::Wait(_))
+            );
             let _other = all.start(COSTLY, "b", None);
             assert_eq!(
                 ["x", "new"].map(|it| starts(&mut all, 1_000, last(it))),

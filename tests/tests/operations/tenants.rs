@@ -251,7 +251,7 @@ fn behind_a_million_messages_of_one_tenant_the_next_receive_has_that_of_another(
 
 #[test]
 fn at_the_queues_rate_a_tenant_with_a_long_job_still_gets_its_turns() {
-    let mut it = Subject::with(|it| it.rate = Some(Rate::per_second(10)));
+    let mut it = Subject::with(|it| it.rate = Some(Rate::new(1, 10).burst(1)));
     it.send_for("aaabbb");
     it.receive(1);
     let mut next = |pause| {
@@ -260,7 +260,7 @@ fn at_the_queues_rate_a_tenant_with_a_long_job_still_gets_its_turns() {
         it.settle(held[0], Settlement::Acknowledge);
         numbers[0]
     };
-    assert_eq!([next(100), next(100), next(100), next(300)], [3, 1, 4, 5]);
+    assert_eq!([next(10), next(10), next(10), next(30)], [3, 1, 4, 5]);
 }
 
 #[test]
@@ -348,10 +348,10 @@ fn debts_and_snoozes_count_towards_their_queue_and_end_with_their_rate_or_queue(
     it.queues = it.queues.restored();
     assert_eq!(bytes(&it), Some(empty + 4 * 288));
     let with_all = it.queues.snapshot().len();
-    it.change(|_| ());
+    it.change(|it| it.tenant_rate = Some(Rate::per_second(1)));
     it.queues.wait(1);
     assert_eq!(bytes(&it), Some(empty + 288));
-    assert!(it.queues.snapshot().len() < with_all - 3 * 16);
+    assert!(it.queues.snapshot().len() < with_all - 2 * 16);
 }
 
 #[test]

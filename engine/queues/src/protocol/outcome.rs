@@ -383,8 +383,8 @@ pub enum Refusal {
     InvalidTenant,
     /// A grouped queue would get a message with a tenant, or limits for tenants.
     #[error(
-        "a grouped queue does not support tenants or their limits; use a queue without groups, or limit the whole queue \
-         with concurrency and rate"
+        "a grouped queue does not support tenants or their limits; use a queue without groups, or remove \
+         them, as with `posthaste tenant reset`"
     )]
     TenantInGroups,
     /// The queue has its maximum of tenants with limits of their own.

@@ -41,6 +41,14 @@ fn finding(queue: &QueueInfo, held: HeldBack, now_millis: u64) -> Option<Finding
                 format!("to end that, run `posthaste tenant wake {}`", quoted(&name)),
             ));
         }
+        HeldBy::TenantSnooze if expires => {
+            let remedy =
+                format!("see `posthaste tenant list {}`, and wake that tenant", quoted(&name));
+            return Some(Soon.new_finding(
+                format!("{what}, for longer than the queue's max_age allows"),
+                remedy,
+            ));
+        }
         HeldBy::Rate => format!("see `posthaste queue show {}`", quoted(&name)),
         _ => format!("see `posthaste tenant list {}`", quoted(&name)),
     };

@@ -37,7 +37,7 @@ pub(super) async fn settle<'a>(call: &Call<'a>, queue: &Description) -> Result<O
     let mut judge = |handle| {
         let reason = match settled.next().expect("one for each delivery") {
             Settled::Expired if queue.settings.grouped => "The receipt handle has expired.",
-            Settled::Gone if !is_delete => {
+            Settled::Expired | Settled::Gone if !is_delete => {
                 "Message does not exist or is not available for visibility timeout change."
             }
             Settled::Done | Settled::Expired | Settled::Gone => return Ok(()),

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 #[derive(Subcommand, Debug)]
 pub(super) enum TenantCommand {
     /// List a queue's tenants with their backlogs, their own limits, and what holds each back
+    #[command(alias = "show")]
     List {
         /// Name of the queue
         queue: String,
@@ -55,8 +56,13 @@ pub(super) async fn run(client: &Client, command: TenantCommand, printer: Printe
             limit(client, name, |it| *it = TenantLimits::default(), printer).await
         }
         TenantCommand::Wake { queue, tenant } => {
-            client.queue(&queue).wake(tenant.as_deref()).await?;
+            let it = client.queue(&queue);
+            let before = async { it.tenant(tenant.as_deref()?).await.ok() }.await;
+            it.wake(tenant.as_deref()).await?;
             let text = match &tenant {
+                Some(name) if before.is_some_and(|it| it.held_back.is_none()) => {
+                    format!("tenant `{name}` of queue `{queue}` was not snoozed")
+                }
                 Some(name) => format!("tenant `{name}` of queue `{queue}` is awake"),
                 None => format!("queue `{queue}` is awake; a snoozed tenant is woken by its name"),
             };

@@ -32,11 +32,12 @@ async fn the_command_line_limits_lists_and_wakes_tenants() {
         ("p queue change q --max-age 1h; p tenant set q acme --concurrency 5 --rate 1/d; p receive q; p doctor", &["rate limit, for longer than the queue's max_age"]),
         ("p tenant reset q acme; p tenant list q acme --json", &["no limits of its own", r#""rate":null"#]),
         ("p queue change q --unset tenant-concurrency; p nack q $(head -1 held | cut -f1) --snooze 1h --hold-tenant; p receive q", &["snoozed", "a snooze of the tenant, until"]),
+        ("p tenant wake q acne", &["was not snoozed"]),
         ("p tenant wake q acme; p receive q --json", &[r#""tenant":"acme""#]),
         ("p queue change q --concurrency 0", &["at least 1", "pause the queue"]),
         ("p queue change q --rate 10", &["like 10/s", "exit 2"]),
         ("p send q x --tenant ''", &["tenant's name"]),
-        ("p queue create g --grouped; p send g x --group a --tenant acme", &["does not support tenants", "exit 1"]),
+        ("p queue create g --grouped; p send g x --group a --tenant acme", &["does not support tenants", "`posthaste tenant reset`", "exit 1"]),
         ("printf '[queues.h]\\ngrouped = true\\ntenant_rate = \"1/s\"' | p apply - --dry-run", &["does not support tenants"]),
         ("p schedule add s --queue q --cron @yearly --tenant acme; p schedule show s; p export", &["tenant    acme", "tenant = \"acme\"", "rate = \"500/s\""]),
     ]).await;
@@ -58,6 +59,7 @@ async fn a_program_snoozes_by_its_exit_code_and_its_worker_waits_for_what_a_limi
 #[tokio::test]
 async fn http_and_the_groups_of_sqs_and_sns_name_tenants() {
     let url = r#""QueueUrl":"http://x/000000000000/q""#;
+    let one = url.replace("/q", "/one");
     let topic = "-d TopicArn=arn:aws:sns:us-east-1:000000000000:t";
     #[rustfmt::skip]
     follow(&[
@@ -70,6 +72,10 @@ async fn http_and_the_groups_of_sqs_and_sns_name_tenants() {
         (&format!(r#"sqs ReceiveMessage '{{{url},"MessageSystemAttributeNames":["All"]}}'"#), &[r#""MessageGroupId":"a/b""#]),
         (r#"h=$(p receive q | cut -f1); http "/queues/q/nack?handle=$h&snooze=1h&hold_tenant" -d ''; http /queues/q/tenants/sqs"#, &["done", "tenant_snooze"]),
         ("http '/queues/q/wake?tenant=sqs' -d ''; http /queues/q/tenants/sqs", &[r#""held_back":null"#]),
+        (&format!(r#"p queue create one --concurrency 1; p send one 1
+            h=$(sqs ReceiveMessage '{{{one},"VisibilityTimeout":1}}' | grep -o '"ReceiptHandle":"[^"]*"')
+            p send one 2 --priority 1; p receive one --wait 9s
+            sqs ChangeMessageVisibility '{{{one},"VisibilityTimeout":60,'"$h}}""#), &["not available for visibility timeout change"]),
         ("http '/queues/q/nack?handle=1.0.1&hold_tenant' -d ''", &["needs a `snooze`"]),
         ("http /queues/q; http /queues/q/tenants/sns -X DELETE; http /queues/q/receive -d ''", &["tenant_pause", r#""body":"3""#]),
     ]).await;
