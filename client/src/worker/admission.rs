@@ -263,9 +263,6 @@ impl Admission {
         // The jobs of other tenants say nothing about this one, unless several have begun since the last success.
         let second = kind.second_suspect_since();
         let is_apart = tenant.is_some() && second.is_none();
-        if let Some(since) = second.filter(|it| tenant.is_some() && now < *it + PATIENCE) {
-            return Some(Decision::Wait(since + PATIENCE - now));
-        }
         let mut running = kind.running.iter().filter(|it| !is_apart || it.1.as_deref() == tenant);
         let Some(((oldest, _), _)) = running.next() else {
             return self.would_fill_slots(now, kind).then_some(Decision::Refuse);
@@ -277,6 +274,9 @@ impl Admission {
         }
         if oldest < PATIENCE {
             return Some(Decision::Wait(PATIENCE - oldest));
+        }
+        if let Some(since) = second.filter(|it| tenant.is_some() && now < *it + PATIENCE) {
+            return Some(Decision::Wait(since + PATIENCE - now));
         }
         let is_wanted = kind.trouble.streak.cost >= COSTLY
             || self.kinds.iter().any(|(other, it)| other != name && it.is_active(now));
@@ -472,10 +472,11 @@ mod tests {
         let last = |tenant| Candidate { needs_reserve: true, tenant: Some(tenant), ..retry("a") };
         for (hanging, sound_starts) in [(["x", "x", "x"], true), (["x", "y", "x"], false)] {
             let mut all = Admission::new(true);
-            let sound = all.start(Duration::ZERO, "a", Some("sound"));
-            let _tickets = hanging.map(|it| all.start(MILLI, "a", Some(it)));
+            let [quick, sound] = [(); 2].map(|()| all.start(Duration::ZERO, "a", Some("sound")));
+            all.end(MILLI, quick, Ending::Succeeded);
+            let _tickets = hanging.map(|it| all.start(PATIENCE, "a", Some(it)));
             assert!(
-                sound_starts || matches!(all.decide(9 * MILLI, last("new")), Decision::Wait(_))
+                sound_starts || matches!(all.decide(300 * MILLI, last("new")), Decision::Wait(_))
             );
             let _other = all.start(COSTLY, "b", None);
             assert_eq!(
