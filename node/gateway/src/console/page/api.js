@@ -16,6 +16,9 @@ export const queryOf = (values) => new URLSearchParams(Object.entries(values).fi
 /**
  * The answer as JSON. Throws an error whose `status` is undefined if the node did not answer. A proxy may serve the
  * node below a path, so `path` is resolved from this file's own address.
+ * @param {string} method
+ * @param {string} path
+ * @param {{ query?: object, body?: unknown, headers?: object, patience?: number }} [options]
  */
 export async function call(method, path, { query = {}, body, headers = {}, patience = 60_000 } = {}) {
   const response = await fetch(new URL(`..${path}?${queryOf(query)}`, import.meta.url), {
