@@ -423,6 +423,22 @@ test("a job is awaited, reports its progress, and completes or is cancelled", as
   await call("GET /queues/tracked/jobs/none?by=key", "", { status: 404 });
 });
 
+test("tenants are listed, limited, snoozed and woken", async () => {
+  await call("POST /topics/sales/subscriptions", { queue: "shops" });
+  await call("POST /topics/sales/messages?tenant=b", "copy");
+  await call("POST /queues/shops/messages?tenant=a", "hat");
+  assert.deepEqual(await call("PATCH /queues/shops/tenants/b", { concurrency: 0 }), { tenant: "b", concurrency: 0, rate: null });
+  const [{ handle, tenant }] = (await call("POST /queues/shops/receive")).messages;
+  await call(`POST /queues/shops/nack?handle=${handle}&snooze=1h&hold_tenant`);
+  const first = await call("GET /queues/shops/tenants?max=1");
+  const second = await call(`GET /queues/shops/tenants?after=${first.next}`);
+  assert.deepEqual([tenant, ...[first, second].map((it) => it.tenants[0].held_back.by)], ["a", "tenant_snooze", "tenant_pause"]);
+  await call("POST /queues/shops/wake?tenant=a");
+  assert.equal((await call("GET /queues/shops/tenants/a")).held_back, null);
+  await call("DELETE /queues/shops/tenants/b");
+  assert.deepEqual(bodies(await cluster.receive("shops")), ["copy"]);
+});
+
 test("requests outlast the leader, and stale reads the quorum", async () => {
   const [leader, second, { url }] = await cluster.byRole();
   const polled = call("POST /queues/last/receive?wait=50s", "", { url });

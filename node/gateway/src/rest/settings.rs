@@ -120,7 +120,7 @@ impl<'a, S: SettingTable> Visitor<'a> for SettingsUpdateVisitor<'_, S> {
                     )
                     .join(", ");
                     return Err(Error::custom(format_args!(
-                        "unknown setting `{key}`; the settings are {known}"
+                        "unknown setting `{key:.100}`; the settings are {known}"
                     )));
                 }
                 None if key == "tags" => map.next_value().map(|it| others.tags = it),
