@@ -20,9 +20,12 @@ impl Queue<'_> {
         let (mut overtaken, mut judged) = (Vec::new(), 0);
         for (older, first, own) in &delivered {
             let one = &older.message;
+            // A message that is stored at level 10 has no tenant, whatever its header says.
+            let may_lack_tenant =
+                one.tenant.is_some() && self.conditions.may_be_at_level_10(older.span.from);
             let later = delivered.iter().filter(|(newer, ..)| match is_grouped {
                 true => one.group == newer.message.group,
-                false if one.tenant != newer.message.tenant => {
+                false if may_lack_tenant || one.tenant != newer.message.tenant => {
                     one.priority > newer.message.priority
                 }
                 false => one.priority >= newer.message.priority,

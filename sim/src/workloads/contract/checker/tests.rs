@@ -538,7 +538,11 @@ fn what_differs_at_level_10_is_excused_only_until_the_level_rises() {
         ];
         let repeated =
             Fact::Sent { message: item(1), is_confirmed: true, repeats: 1, repeated_until: 6_000 };
+        let of_ann = |number| Item { tenant: Some("ann"), ..item(number) };
+        let overtaken =
+            vec![sent(5_000, of_ann(1)), sent(5_005, of_ann(2)), ack(6_000, 2), ack(7_000, 1)];
         [
+            (overtaken, "reordered"),
             (Vec::from(missed), "destroyed"),
             (vec![at(5_000, repeated), ack(5_000, 1), ack(7_000, 1)], "duplicated"),
             (vec![sent(5, Item { ttl_ms: Some(100), ..item(1) }), ack(5_000, 1)], "expired"),
