@@ -18,7 +18,7 @@ use queues::{
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-pub(super) const CHAPTERS: usize = 11;
+pub(super) const CHAPTERS: usize = 12;
 
 pub(super) async fn run(
     chapter: usize,
@@ -38,6 +38,7 @@ pub(super) async fn run(
         7 => scheduled_jobs(client, name).await,
         8 => dropped_messages(client, name).await,
         9 => super::jobs::run(client, name).await,
+        10 => super::tenants::run(client, name).await,
         _ => operating(cluster, client, name, NodeId(node)).await,
     }
 }

@@ -7,6 +7,7 @@
 mod jobs;
 mod library;
 mod script;
+mod tenants;
 
 use super::http::{Connection, Response};
 use super::signature;
