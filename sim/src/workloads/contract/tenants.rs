@@ -25,6 +25,8 @@ const TENANTS: [Option<Name>; 6] =
 /// Even the lowest rate drains this many in time.
 const BACKLOG_MAX: u64 = 20;
 const DELIVERIES_MAX: u32 = 2;
+/// One for each limit that a consumer may wait for, and one for a snooze.
+const CALM_QUEUES: [Name; 5] = ["calm-0", "calm-1", "calm-2", "calm-3", "calm-4"];
 /// A waiting consumer gives up after this time.
 const PATIENCE_MS: u64 = 40_000;
 
@@ -59,7 +61,9 @@ pub(super) async fn run(user: &User<'_>) {
     let workers = [(); 4].map(|()| Box::pin(mall.work()) as Task<'_>);
     join_all(workers.into_iter().chain([Box::pin(traffic) as Task<'_>]).collect()).await;
     mall.take_turns("shops-calm-turns").await;
-    mall.wait_in_calm("shops-calm").await;
+    for (case, queue) in CALM_QUEUES.into_iter().enumerate() {
+        mall.wait_in_calm(queue, case).await;
+    }
     let mut history = mall.history.take();
     if let Answer::Listed(all) = user.call(Request::Browse(DEAD)).await.answer {
         history.dead_letters = all.iter().map(|it| item_of(&it.message)).collect();
@@ -261,10 +265,10 @@ impl Mall<'_> {
     }
 
     /// A consumer waits for a message that a limit or a snooze holds back, until that ends.
-    async fn wait_in_calm(&self, queue: Name) -> Option<()> {
+    async fn wait_in_calm(&self, queue: Name, case: usize) -> Option<()> {
         let (user, mut it) = (self.user, QueueSettings::default());
         let mut settlement = Settlement::Acknowledge;
-        match user.pick(&[0, 1, 2, 3, 4]) {
+        match case {
             0 => it.concurrency = Some(1),
             1 => it.rate = Some(Rate::new(1, 2_000)),
             2 => it.tenant_rate = Some(Rate::new(1, 2_000)),
