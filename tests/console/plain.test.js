@@ -424,8 +424,8 @@ test("a job is awaited, reports its progress, and completes or is cancelled", as
 });
 
 test("tenants are listed, limited, snoozed and woken", async () => {
-  await call("POST /topics/sales/subscriptions", { queue: "shops" });
-  await call("POST /topics/sales/messages?tenant=b", "copy");
+  await call("POST /topics/shops/subscriptions", { queue: "shops" }, { status: 201 });
+  await call("POST /topics/shops/messages?tenant=b", "copy");
   await call("POST /queues/shops/messages?tenant=a", "hat");
   assert.deepEqual(await call("PATCH /queues/shops/tenants/b", { concurrency: 0 }), { tenant: "b", concurrency: 0, rate: null });
   const [{ handle, tenant }] = (await call("POST /queues/shops/receive")).messages;
