@@ -21,6 +21,7 @@ use crate::options::Options;
 use crate::pass::Pass;
 use crate::peers::DIAL_TIMEOUT;
 use crate::unfinished::{InFlightRequest, ResumableRequests};
+use crate::wait::Wait;
 use crate::withdrawal::Withdrawal;
 use bytes::Bytes;
 use engine::ids::MessageId;
@@ -329,6 +330,7 @@ impl Client {
                 queue,
                 what: None,
                 until: Some(until),
+                wait: None,
                 deadline,
                 answer,
             })
@@ -383,6 +385,22 @@ impl Client {
     ) -> Result<Answer, CallError> {
         self.check_has_queues()?;
         self.hand_over(payload, bytes_max, reply).await
+    }
+
+    /// Passes a receive to the background task that is to wait at the leader.
+    pub(crate) async fn submit_waiting(
+        &self,
+        command: Vec<u8>,
+        wait: &Arc<Wait>,
+    ) -> Result<Answer, CallError> {
+        self.check_has_queues()?;
+        let timeout = wait.until.saturating_duration_since(Instant::now()) + self.timeout;
+        let (caller, answer) = WaitingCaller::new(timeout, self.withdrawal.clone());
+        let (bytes_max, reply_items) = (LENGTH_BYTES + command.len(), 0);
+        let payload = Payload::Waiting(command.into(), Arc::clone(wait));
+        let call = CommandCall { payload, bytes_max, reply_items, caller };
+        send_to_driver(&self.shared.ports.commands, call, self.timeout).await?;
+        Ok(answer)
     }
 
     /// Passes a command of any state machine to the background task.

@@ -5,7 +5,7 @@
 //! one wake-up, one read and one write, and needs no lock. Commands that queue up while earlier blocks are in flight
 //! form the next block; there is no linger timer. The task stops when every handle is dropped and every call is
 //! answered.
-//! Next: `sequenced` for commands, `unsequenced` for requests outside the session, `peers` for the connections.
+//! Next: `sequenced` and `waits` for commands, `unsequenced` for requests outside the session, `peers` for the connections.
 
 mod batch_ids;
 mod denial;
@@ -13,9 +13,10 @@ mod denial;
 mod report;
 mod sequenced;
 mod unsequenced;
+mod waits;
 
 use crate::entropy::Entropy;
-use crate::handover::{CommandCall, IdempotentRequest, Route, WaitingCaller, micros};
+use crate::handover::{CommandCall, IdempotentRequest, Payload, Route, WaitingCaller, micros};
 use crate::leadership::{Leadership, OVERLOAD_RETRY_DELAY, REDIRECT_RETRY_DELAY};
 use crate::options::{Cluster, Node, Options};
 use crate::pass::Pass;
@@ -42,6 +43,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Sleep};
 use unsequenced::{OutgoingFrame, UnsequencedRequests};
+use waits::WaitSessions;
 
 /// After this long without a known leader, requests are sent to the nodes round-robin.
 const LEADER_GUESS_DELAY: Duration = Duration::from_millis(60);
@@ -102,6 +104,7 @@ pub(crate) struct Driver {
     /// Commands that have no sequence number yet.
     waiting: VecDeque<CommandCall>,
     session: Session,
+    waits: WaitSessions,
     /// The expected body bytes of one receive, estimated from recent receives.
     receive_bytes: usize,
     /// For each unanswered block, the tokens of its large commands; see [`Withdrawal::hold`].
@@ -165,6 +168,7 @@ impl Driver {
             target: None,
             waiting: VecDeque::new(),
             session: Session::Closed { opening: None },
+            waits: WaitSessions::default(),
             receive_bytes: 0,
             large_commands: VecDeque::new(),
             asks: UnsequencedRequests::default(),
@@ -199,6 +203,7 @@ impl Driver {
             self.peers.keep_only_leader_connection(leader, self.is_work_left(), now);
         }
         self.switch_to_leader_connection(now);
+        self.end_unwanted_waits();
         if self.paused_until.is_none_or(|until| until <= now) {
             self.paused_until = None;
             self.send_session_requests(now);
@@ -257,7 +262,7 @@ impl Driver {
         self.body_trouble = None;
         self.asks.on_connection_lost(link);
         if self.target == Some(link) {
-            self.clear_leader_connection();
+            self.clear_leader_connection(now);
         }
         self.peers.sync_member_addresses(now);
     }
@@ -325,7 +330,9 @@ impl Driver {
                 let response = join_response(answer, bodies);
                 if self.asks.is_sent(request) {
                     self.asks.on_response(now, node, request, response);
-                } else if self.target == Some(link) {
+                } else if self.target == Some(link)
+                    && let Some(response) = self.waits.on_response(now, request, response)
+                {
                     self.on_session_response(request, response)?;
                 }
             }
@@ -380,7 +387,10 @@ impl Driver {
             for call in self.intake.drain(..) {
                 let end = if call.caller.is_withdrawn() { now } else { call.caller.deadline };
                 self.next_overdue = Some(earlier_deadline(self.next_overdue, end));
-                self.waiting.push_back(call);
+                match call.payload {
+                    Payload::Waiting(command, wait) => self.waits.add(command, wait, call.caller),
+                    _ => self.waiting.push_back(call),
+                }
             }
         }
         let mut asks_gone = false;
@@ -419,7 +429,15 @@ impl Driver {
             Route::Node(node) => self.peers.describe_node_failure(node),
             Route::Leader | Route::Anybody => trouble.clone(),
         });
-        let waiting = self.waiting.iter().map(|call| call.caller.deadline);
+        self.waits.remove_callers(
+            |caller| caller.deadline <= now,
+            |caller, may_be_applied| match may_be_applied {
+                true => caller.fail_with_unknown_outcome(&trouble),
+                false => caller.reject_as_timed_out(&trouble),
+            },
+        );
+        let waiting = self.waiting.iter().map(|call| &call.caller).chain(self.waits.callers());
+        let waiting = waiting.map(|caller| caller.deadline);
         let mut next = waiting.chain(self.asks.deadlines()).min();
         if let Session::Open(window) = &mut self.session {
             let is_over = |caller: &WaitingCaller| {
@@ -444,8 +462,9 @@ impl Driver {
         trouble + &self.peers.describe_dial_errors()
     }
 
-    fn clear_leader_connection(&mut self) {
+    fn clear_leader_connection(&mut self, now: Instant) {
         self.target = None;
+        self.waits.interrupt(now);
         match &mut self.session {
             Session::Open(window) => window.rewind(),
             Session::Closed { opening } => *opening = None,
@@ -477,7 +496,7 @@ impl Driver {
         if let Some(link) = self.leader_link()
             && self.target != Some(link)
         {
-            self.clear_leader_connection();
+            self.clear_leader_connection(now);
             self.asks.on_leader_change(link);
             self.target = Some(link);
         }
@@ -532,11 +551,16 @@ impl Driver {
             Session::Closed { .. } => false,
             Session::Closing { .. } => true,
         };
-        in_session || !self.waiting.is_empty() || !self.asks.is_empty()
+        in_session || self.has_requests() || self.waits.is_busy()
+    }
+
+    /// Whether a caller waits, apart from those in the window.
+    fn has_requests(&self) -> bool {
+        !self.waiting.is_empty() || !self.asks.is_empty() || self.waits.callers().next().is_some()
     }
 
     fn is_finished(&self, now: Instant) -> bool {
-        if !self.handles_gone || !self.waiting.is_empty() || !self.asks.is_empty() {
+        if !self.handles_gone || self.has_requests() {
             return false;
         }
         match &self.session {
@@ -593,9 +617,8 @@ impl Driver {
 
     fn next_deadline(&self) -> Option<Instant> {
         // While requests are left the driver cannot finish, and a deadline that has passed would wake it without end.
-        let has_requests = !self.waiting.is_empty() || !self.asks.is_empty();
         let closing = match &self.session {
-            Session::Closing { until } if !has_requests => Some(*until),
+            Session::Closing { until } if !self.has_requests() => Some(*until),
             Session::Closing { .. } | Session::Open(_) | Session::Closed { .. } => None,
         };
         let release = self.asks.next_retry_time();

@@ -4,6 +4,7 @@
 use crate::error::{CallError, Rejected, Unknown};
 use crate::freshness::{Read, ReadFrom};
 use crate::members::Changed;
+use crate::wait::Wait;
 use crate::withdrawal::Withdrawal;
 use bytes::Bytes;
 use engine::api::{AskError, BackupAnswer, BackupRequest};
@@ -57,6 +58,11 @@ impl<R> WaitingCaller<R> {
     /// Sends the answer, which is discarded if the caller no longer waits.
     pub(crate) fn end(self, answer: Result<R, CallError>) {
         let _caller_gone = self.done.send(answer);
+    }
+
+    /// Sends a reply, or returns it if the caller no longer waits.
+    pub(crate) fn hand_over(self, reply: R) -> Result<(), R> {
+        self.done.send(Ok(reply)).map_err(|sent| sent.expect("it is the reply"))
     }
 
     /// Rejects a timed-out call that had no effect: it never reached a leader, or it is read-only.
@@ -127,6 +133,8 @@ pub(crate) enum Payload {
     Transaction(Arc<Transaction>, IdOrigin),
     /// An already encoded command: any other operation, or a command taken over from an expired session.
     Encoded(Bytes),
+    /// An encoded receive that waits at the leader, outside the client's main session.
+    Waiting(Bytes, Arc<Wait>),
 }
 
 /// Where the ids of a command's messages come from.

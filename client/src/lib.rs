@@ -76,6 +76,7 @@ mod transaction;
 mod typed;
 mod unfinished;
 mod users;
+mod wait;
 mod wake_filter;
 mod withdrawal;
 mod worker;

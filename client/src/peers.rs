@@ -227,6 +227,16 @@ impl Peers {
         }
     }
 
+    /// Whether the node at this link lets receives wait, and is near enough for its offers to be confirmed in time.
+    pub(crate) fn takes_offers(&self, link: LinkId) -> bool {
+        let round_trip_max = Duration::from_micros(engine::limits::LONG_POLL_HEAD_START.0 / 2);
+        self.list.iter().any(|peer| {
+            matches!(&peer.state, State::Up(up) if up.id == link
+                && up.protocol >= engine::wire::PROTOCOL_OFFERS
+                && up.connection.round_trip() <= round_trip_max)
+        })
+    }
+
     /// Queues an admin request; false if the node is too old to understand it.
     pub(crate) fn write_admin_request(
         &mut self,

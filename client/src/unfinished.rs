@@ -1,14 +1,16 @@
 //! Requests left in flight by a dropped `receive`, as when another branch of a `select!` wins.
 //!
 //! Such a request may still be answered: with messages, which would be stuck until their lease ends, or with a wake-up,
-//! which other waiters would miss. So the client's next `receive` resumes it. Next: `queue::receive`.
+//! which other waiters would miss. So the client's next `receive` resumes it. Next: `queue::long_poll`.
 
 use crate::error::{CallError, client_closed_error};
 use crate::handover::ReplyWithBodies;
+use crate::wait::Wait;
 use queues::ReceiveMode;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -24,6 +26,8 @@ pub(crate) struct InFlightRequest<T> {
     pub(crate) what: Option<(ReceiveMode, usize)>,
     /// The time after which a later receive may no longer resume this request.
     pub(crate) until: Option<Instant>,
+    /// The time that the receive has waited at the leader postpones `until`.
+    pub(crate) wait: Option<Arc<Wait>>,
     /// By this time the request is answered or has timed out.
     pub(crate) deadline: Instant,
     pub(crate) answer: oneshot::Receiver<Result<T, CallError>>,
@@ -56,7 +60,10 @@ impl<T> AbandonedRequests<T> {
         fits: impl Fn(&InFlightRequest<T>) -> bool,
     ) -> Option<InFlightRequest<T>> {
         let mut left = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        left.retain(|asked| asked.until.is_none_or(|until| until > now));
+        left.retain(|asked| {
+            let waited = asked.wait.as_ref().map_or(Duration::ZERO, |it| it.time_waited());
+            asked.until.is_none_or(|until| until + waited > now)
+        });
         let at = left.iter().position(fits)?;
         Some(left.remove(at))
     }

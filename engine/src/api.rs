@@ -51,6 +51,15 @@ pub enum Request {
     },
     /// The next step of a backup, served by any member.
     Backup(BackupRequest),
+    /// Like `Propose` for a block of one command, unless that would find nothing. It then waits like a `Watch`.
+    /// [`Response::TimedOut`] says that it was not proposed. After [`Response::Ready`] it may have been, and the client
+    /// proposes it to get its response.
+    ProposeWhenReady {
+        /// The block.
+        block: Bytes,
+        /// Monotonic deadline.
+        until: Micros,
+    },
 }
 
 /// An administrative request to the leader; see [`Replica::ask`](crate::replica::Replica::ask).

@@ -232,6 +232,10 @@ pub const HEARTBEAT_INTERVAL_DEFAULT: Micros = Micros::from_millis(30);
 /// When a message becomes available, the longest-waiting long poll has this long to fetch it before further long polls
 /// are woken.
 pub const LONG_POLL_HEAD_START: Micros = Micros::from_millis(200);
+/// The shortest lease that a leader offers. An offer that nobody confirms must be undone before its lease ends.
+pub const OFFERED_LEASE_MILLIS_MIN: u64 = 1_000;
+/// The largest block that may wait at the leader.
+pub const WAITING_BLOCK_BYTES_MAX: usize = 1_024;
 
 /// A member keeps a backup's data for this long after the client's last request.
 pub const BACKUP_IDLE_TIMEOUT: Micros = Micros::from_secs(60);

@@ -72,8 +72,8 @@
 //! # 7. A message is delivered
 //!
 //! The receiver asks with `Command::Receive`, which is a command like any other, since it changes
-//! what the next receiver gets: steps 1 to 5 once more. If the queue is empty, the client watches it
-//! ([`Request::Watch`]) and receives when woken. Applying the receive leases the message until a log time, under a
+//! what the next receiver gets: steps 1 to 5 once more. If the queue is empty, the receive waits at the leader
+//! ([`Request::ProposeWhenReady`]), which adds it to the entry of the next send. Applying the receive leases the message until a log time, under a
 //! [`LeaseToken`] that increases with every lease. The reply, `Reply::Received`, holds positions. The engine asks the
 //! machine for the reply's [bodies](crate::state_machine::StateMachine::bodies), reads them from its cache or from the
 //! disk, and sends them along.
@@ -108,7 +108,7 @@
 //! [`Record`]: crate::record::Record
 //! [`Rejection::NotLeader`]: crate::api::Rejection::NotLeader
 //! [`Request::Propose`]: crate::api::Request::Propose
-//! [`Request::Watch`]: crate::api::Request::Watch
+//! [`Request::ProposeWhenReady`]: crate::api::Request::ProposeWhenReady
 //! [`Response::Applied`]: crate::api::Response::Applied
 //! [`Response::Unknown`]: crate::api::Response::Unknown
 //! [`Sequence`]: crate::ids::Sequence

@@ -56,6 +56,10 @@ probes! {
 probes! {
     OF_LIBRARIES:
     BATCH_GROWN: "a client's batch grows under a backlog",
+    RECEIVE_OFFERED: "a waiting receive joins the entry of a send",
+    OFFER_CONFIRMED_LATE: "an offer is confirmed after its entry is applied",
+    OFFER_UNDONE: "a leader undoes an offer that nobody has confirmed",
+    WAIT_GIVEN_BACK: "a client gives back what a cancelled wait has leased",
     LOCK_CONTENDED: "a lock is refused because another holds it",
     LOCK_HANDED_OVER: "a lock passes to its next waiter",
     WAITER_LEFT: "a waiter for a lock is cancelled or expires",

@@ -354,6 +354,10 @@ impl RecordBuilder {
         self.bytes.len() - RECORD_HEADER_BYTES
     }
 
+    pub(crate) fn payload(&self) -> &[u8] {
+        &self.bytes[RECORD_HEADER_BYTES..]
+    }
+
     /// The buffer to append payload to. Its existing contents must not be changed.
     pub fn payload_mut(&mut self) -> &mut Vec<u8> {
         &mut self.bytes

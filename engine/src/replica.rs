@@ -203,6 +203,12 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    fn on_end_of_wait(&mut self, now: Now, token: Token, effects: &mut Effects<S>) {
+        if self.admit_input(0) {
+            self.step_engine(now, engine::Input::EndWait { token }, effects);
+        }
+    }
+
     /// Appends the batched proposals, checks deadlines and starts disk jobs.
     pub(crate) fn end_turn(&mut self, now: Now, effects: &mut Effects<S>) {
         if !self.admit_input(0) {
@@ -671,6 +677,13 @@ impl<S: StateMachine> Replica<S> {
     #[doc(hidden)]
     pub fn watchers(&self, key: u64) -> impl Iterator<Item = Token> {
         self.engine.watchers(key)
+    }
+
+    /// The query for which a request waits, if it does.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn watched_query(&self, token: Token) -> Option<&[u8]> {
+        self.engine.watched_query(token)
     }
 
     /// The number of segment files, and their total size in bytes.

@@ -353,6 +353,11 @@ pub trait StateMachine {
     }
 
     #[doc(hidden)]
+    fn offering(&self) -> Option<&dyn unstable::Offering<Self::Reply>> {
+        None
+    }
+
+    #[doc(hidden)]
     fn detached(&self) -> Option<&dyn unstable::Detached<Self::Reply>> {
         None
     }

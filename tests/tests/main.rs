@@ -26,6 +26,7 @@ mod lockstep;
 mod madsim_cluster;
 mod model_check;
 mod moves;
+mod offers;
 mod operations;
 mod physics;
 mod playground;

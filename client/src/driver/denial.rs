@@ -23,6 +23,7 @@ impl Driver {
         if let Session::Open(window) = &mut self.session {
             window.remove_callers(is_futile, |caller| caller.fail_with_unknown_outcome(REPLACED));
         }
+        self.waits.remove_callers(is_futile, |caller, _| caller.reject_as_timed_out(REPLACED));
         for ask in self.asks.take_waiting(|ask| ask.started_at() <= since) {
             ask.fail_timed_out(REPLACED);
         }
@@ -48,6 +49,7 @@ impl Driver {
         if let Session::Open(window) = &mut self.session {
             window.remove_callers(is_denied, |caller| caller.fail_as_revoked(now, denial.words));
         }
+        self.waits.remove_callers(is_denied, |caller, _| caller.fail_as_denied(denial.words));
         let is_denied = |ask: &IdempotentRequest| match ask.route() {
             Route::Leader => ask.started_at() <= denial.since,
             Route::Node(_) | Route::Anybody => {

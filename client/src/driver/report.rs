@@ -15,7 +15,7 @@ impl Driver {
                 Session::Open(window) => Some(window),
                 Session::Closed { .. } | Session::Closing { .. } => None,
             };
-            let waiting = self.waiting.iter().map(|call| &call.caller);
+            let waiting = self.waiting.iter().map(|call| &call.caller).chain(self.waits.callers());
             let callers = waiting.chain(window.into_iter().flat_map(|it| it.callers()));
             let view = self.peers.view();
             observer.on_turn(&Beliefs {

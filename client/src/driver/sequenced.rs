@@ -59,6 +59,15 @@ impl Driver {
             Session::Open(_) => self.send_blocks(link),
             Session::Closed { .. } | Session::Closing { .. } => {}
         }
+        self.send_waits(now, link);
+        if self.handles_gone && self.waiting.is_empty() {
+            for session in self.waits.take_idle() {
+                self.propose(link, Bytes::from(BlockBuilder::close_session(session)));
+                if !matches!(self.session, Session::Open(_)) {
+                    self.session = Session::Closing { until: now + CLOSE_TIMEOUT };
+                }
+            }
+        }
     }
 
     fn send_blocks(&mut self, link: LinkId) {
@@ -149,7 +158,9 @@ impl Driver {
             (id.flatten().map_or(message.id, SequenceId::encode), clock.stamp(now))
         };
         match payload {
-            Payload::Encoded(command) => out.extend_from_slice(&command),
+            Payload::Encoded(command) | Payload::Waiting(command, _) => {
+                out.extend_from_slice(&command)
+            }
             Payload::Unstamped(mut operation, origin) => {
                 if let Action::Send(messages) = &mut operation.action {
                     messages

@@ -363,7 +363,7 @@ fn encode(ask: &mut IdempotentRequest, node: NodeId, request: u64, now: Instant)
 }
 
 /// Whether another node, or this one later, may accept the request.
-fn is_transient(rejection: &Rejection) -> bool {
+pub(super) fn is_transient(rejection: &Rejection) -> bool {
     use Rejection::{Full, NotLeader, ShuttingDown, Transferring};
     matches!(rejection, NotLeader { .. } | Full { .. } | ShuttingDown | Transferring { .. })
 }

@@ -1,19 +1,24 @@
 //! Submits [`Command`]s, the compact encoding of the calls without options. Next: `everyday`, which makes them.
 
+pub use super::long_poll::Arrival;
+
 use crate::api::{Answer, Client, millis};
 use crate::error::{CallError, client_closed_error, full_or_unexpected_error, invalid, unexpected};
 use crate::handover::{Payload, ReplySize, ReplyWithBodies};
 use crate::message::{
     Delivery, Handle, NewMessage, check_count, check_queue, decode, encoded_bytes_max,
 };
-use crate::queue::{Queue, QueueError};
+use crate::queue::{Queue, QueueError, Received};
+use crate::wait::Wait;
 use bytes::Bytes;
 use engine::ids::MessageId;
 use engine::limits;
-use queues::{Command, LeaseRef, ReceiveMode, Reply, Retention, Sent};
+use queues::{Command, LeaseRef, ReceiveMode, Reply, Retention, Sent, truncate_reason};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Maximum bytes of one handle or id in a command.
 const HANDLE_OR_ID_BYTES_MAX: usize = 32;
@@ -69,6 +74,13 @@ pub trait CompactCalls {
         &self,
         options: ReceiveOptions,
     ) -> impl Future<Output = Result<Vec<Delivery>, QueueError>> + Send;
+
+    /// A receive that waits at the leader, and writes nothing if no message comes; `None` if it cannot wait there.
+    fn receive_on_arrival(
+        &self,
+        options: ReceiveOptions,
+        worker: &str,
+    ) -> impl Future<Output = Result<Option<Arrival<Received>>, QueueError>> + Send;
 }
 
 impl CompactCalls for Queue {
@@ -86,13 +98,29 @@ impl CompactCalls for Queue {
         let (client, name) = (self.require_no_precondition("receive_compact")?, self.name());
         check_queue(name).map_err(invalid)?;
         check_count(max, limits::MESSAGES_PER_RECEIVE_MAX).map_err(invalid)?;
-        let attempt = || {
+        let attempt = |wait: Option<Arc<Wait>>| {
             let command = Command::Receive { queue: name.to_owned(), max: max as u32, mode };
-            let submit = async { Ok(client.submit(command).await?) };
+            let what = (mode, max, wait.clone());
+            let submit = async move {
+                let Some(wait) = wait else { return Ok(client.submit(command).await?) };
+                let mut encoded = Vec::new();
+                command.encode_into(&mut encoded);
+                Ok(client.submit_waiting(encoded, &wait).await?)
+            };
             let abandoned = &client.shared.unfinished.compact_receives;
-            self.resume_or_submit(abandoned, (mode, max), submit, decode_receive_reply)
+            self.resume_or_submit(abandoned, what, submit, decode_receive_reply)
         };
-        self.long_poll(wait, attempt).await
+        self.long_poll((mode, wait), attempt).await
+    }
+
+    async fn receive_on_arrival(
+        &self,
+        ReceiveOptions { max, mode, wait }: ReceiveOptions,
+        worker: &str,
+    ) -> Result<Option<Arrival<Received>>, QueueError> {
+        let what = (max as u32, mode, truncate_reason(worker, limits::WORKER_NAME_BYTES_MAX));
+        let attempt = |wait| self.receive_once(what, false, wait);
+        self.wait_at_leader(mode, Instant::now() + wait, attempt).await
     }
 }
 

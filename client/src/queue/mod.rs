@@ -9,6 +9,7 @@ mod dropped;
 mod everyday;
 mod failures;
 mod level;
+mod long_poll;
 mod order;
 mod receive;
 mod records;
@@ -31,6 +32,7 @@ use crate::freshness::ReadFrom;
 use crate::handover::{IdempotentRequest, Payload, ReplySize};
 use crate::leases::WorkerLeases;
 use crate::message::{Order, check_queue};
+use crate::withdrawal::Withdrawal;
 use engine::ids::{LogIndex, Position};
 use engine::limits;
 use queues::{
@@ -254,7 +256,6 @@ impl Queue {
     }
 
     async fn submit(&self, action: Action, options: CallOptions) -> Result<Answer, QueueError> {
-        check_queue(&self.name).map_err(invalid)?;
         let reply = match &action {
             Action::Receive { max, .. } | Action::ReceiveAs { max, .. } => {
                 ReplySize::Deliveries(REPLY_ITEMS_PER_MESSAGE * *max as usize)
@@ -265,12 +266,22 @@ impl Queue {
             }
             _ => ReplySize::Items(REPLY_ITEMS_WITH_QUEUE_NAME),
         };
+        let bytes = self.encode(action, options)?;
+        let len = bytes.len();
+        Ok(self.client.submit_payload(Payload::Encoded(bytes.into()), len, reply).await?)
+    }
+
+    pub(crate) fn with_cancellation(&self, token: &Withdrawal) -> Self {
+        Self { client: self.client.with_cancellation(token), name: self.name.clone(), ..*self }
+    }
+
+    fn encode(&self, action: Action, options: CallOptions) -> Result<Vec<u8>, QueueError> {
+        check_queue(&self.name).map_err(invalid)?;
         let operation =
             Operation::new(&self.name, action).provided(self.precondition).with(options);
         let mut bytes = Vec::with_capacity(OPERATION_USUAL_BYTES + self.name.len());
         operation.encode_into(&mut bytes);
-        let len = bytes.len();
-        Ok(self.client.submit_payload(Payload::Encoded(bytes.into()), len, reply).await?)
+        Ok(bytes)
     }
 
     fn decode_outcome(&self, reply: Reply) -> Result<(Outcome, Vec<OutcomeDetail>), QueueError> {

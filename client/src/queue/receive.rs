@@ -1,11 +1,10 @@
-//! Receives and long polls. Next: `unfinished` for the requests that a dropped receive leaves in flight.
+//! Receives. Next: `long_poll` for those that wait.
 
 use super::{Queue, QueueError, Started};
-use crate::api::{Answer, millis};
-use crate::error::{CallError, Rejected, client_closed_error, unexpected};
+use crate::error::{client_closed_error, unexpected};
 use crate::handover::ReplyWithBodies;
 use crate::message::{Delivery, Handle, decode};
-use crate::unfinished::{AbandonedRequests, InFlightRequest};
+use crate::wait::{NO_MESSAGES, Wait};
 use bytes::Bytes;
 use engine::hlc::Hlc;
 use engine::limits;
@@ -18,12 +17,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::time::Instant;
-
-/// A waiting receive polls the queue again after at most this long.
-const WATCH_DURATION_MAX: Duration = Duration::from_secs(30);
-/// The minimum delay before, and between, the keepalives with which a waiting client marks its queue as in use.
-const KEEPALIVE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// A delivered message, with the times when it was stored and first delivered.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -90,10 +83,11 @@ impl Future for Receive<'_> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let Self { queue, max, mode, wait, worker, .. } = *self;
-        let attempt = move || queue.receive_once(max, mode, worker, wait.is_some());
+        let attempt =
+            move |at_leader| queue.receive_once((max, mode, worker), wait.is_some(), at_leader);
         let started = self.started.get_or_insert_with(|| match wait {
-            Some(wait) => Box::pin(queue.long_poll(wait, attempt)),
-            None => Box::pin(attempt()),
+            Some(wait) => Box::pin(queue.long_poll((mode, wait), attempt)),
+            None => Box::pin(attempt(None)),
         });
         started.as_mut().poll(cx)
     }
@@ -114,121 +108,11 @@ impl Queue {
         Receive { queue: self, max, mode, wait: None, worker: "", started: None }
     }
 
-    /// Waits at most `wait` for a message that a receive would get, and returns whether one came. Each message wakes
-    /// one waiter, and another receiver may be quicker. Writes to the log only to prevent the queue's deletion for
-    /// inactivity.
-    pub async fn wait(&self, wait: Duration) -> Result<bool, QueueError> {
-        let wait = Duration::from_millis(millis(wait).min(limits::RETENTION_MILLIS_MAX));
-        Ok(self.watch_with_keepalive(Instant::now() + wait).await?)
-    }
-
-    /// Long-polls the queue, and meanwhile prevents its deletion for inactivity: polling alone does not count as use.
-    async fn watch_with_keepalive(&self, until: Instant) -> Result<bool, CallError> {
-        let keep = async {
-            // Delay the first keepalive: on a busy queue a message usually arrives before then, so the queue's settings
-            // need not be read.
-            tokio::time::sleep(KEEPALIVE_INTERVAL_MIN).await;
-            while let Some(pause) = Box::pin(self.send_keepalive_if_auto_delete()).await {
-                tokio::time::sleep(pause).await;
-            }
-            std::future::pending().await
-        };
-        tokio::select! {
-            biased;
-            is_ready = self.client.watch(&self.name, until) => is_ready,
-            never = keep => never,
-        }
-    }
-
-    /// Marks the queue as in use if it is set to be deleted when unused. Returns the delay until this is next due;
-    /// `None` if it is unnecessary or has failed permanently.
-    async fn send_keepalive_if_auto_delete(&self) -> Option<Duration> {
-        let touched = async {
-            let settings = self.describe().await?.settings;
-            let idle_millis_max =
-                settings.unused_millis_max.into_iter().chain(settings.abandon_after_millis).min();
-            if idle_millis_max.is_some() {
-                self.client.queue(&self.name).perform(Action::Touch).await?;
-            }
-            Ok(idle_millis_max)
-        };
-        match touched.await {
-            Ok(millis) => Some(Duration::from_millis(millis? / 3).max(KEEPALIVE_INTERVAL_MIN)),
-            Err(QueueError::Call(
-                CallError::Unknown(_) | CallError::Rejected(Rejected::Deadline { .. }),
-            )) => Some(KEEPALIVE_INTERVAL_MIN),
-            Err(_) => None,
-        }
-    }
-
-    /// Repeats `attempt` whenever a message may be available, until it returns some or `wait` has passed.
-    pub(crate) async fn long_poll<T, F>(
+    pub(super) async fn receive_once(
         &self,
-        wait: Duration,
-        attempt: impl Fn() -> F,
-    ) -> Result<Vec<T>, QueueError>
-    where
-        F: Future<Output = Result<Vec<T>, QueueError>>,
-    {
-        let until = Instant::now() + wait.min(Duration::from_millis(limits::RETENTION_MILLIS_MAX));
-        loop {
-            let messages = attempt().await?;
-            let now = Instant::now();
-            if !messages.is_empty() || now >= until {
-                return Ok(messages);
-            }
-            let is_ready = self.watch_with_keepalive(until.min(now + WATCH_DURATION_MAX)).await?;
-            if !is_ready && Instant::now() >= until {
-                return Ok(messages);
-            }
-        }
-    }
-
-    /// Takes over the request of a dropped receive, or else submits one that a later receive may take over.
-    pub(crate) async fn resume_or_submit<T>(
-        &self,
-        abandoned: &AbandonedRequests<ReplyWithBodies>,
-        (mode, max): (ReceiveMode, usize),
-        submit: impl Future<Output = Result<Answer, QueueError>>,
-        decode: impl Fn(ReplyWithBodies) -> Result<Vec<T>, QueueError>,
-    ) -> Result<Vec<T>, QueueError> {
-        let now = Instant::now();
-        let fits = |asked: &InFlightRequest<ReplyWithBodies>| {
-            let has_room = |(its_mode, its_max)| its_mode == mode && its_max <= max;
-            asked.queue == self.name && asked.what.is_some_and(has_room)
-        };
-        if let Some(asked) = abandoned.take_oldest_matching(now, fits) {
-            let has_ended = asked.deadline <= now;
-            match abandoned.await_answer(asked).await.map_err(QueueError::from).and_then(&decode) {
-                Ok(messages) if !messages.is_empty() => return Ok(messages),
-                Err(error) if !has_ended => return Err(error),
-                // That request found nothing, or its error is outdated.
-                Ok(_) | Err(_) => {}
-            }
-        }
-        let answer = submit.await?;
-        let until = match mode {
-            // The leader rejects any lease above the maximum.
-            ReceiveMode::Lease { millis } => {
-                Some(now + Duration::from_millis(millis.min(limits::LEASE_MILLIS_MAX) / 2))
-            }
-            ReceiveMode::Take => None,
-        };
-        let (queue, what, deadline) =
-            (self.name.clone(), Some((mode, max)), now + self.client.timeout());
-        decode(
-            abandoned
-                .await_answer(InFlightRequest { queue, what, until, deadline, answer })
-                .await?,
-        )
-    }
-
-    async fn receive_once(
-        &self,
-        max: u32,
-        mode: ReceiveMode,
-        worker: &str,
+        (max, mode, worker): (u32, ReceiveMode, &str),
         is_long_poll: bool,
+        wait: Option<Arc<Wait>>,
     ) -> Result<Vec<Received>, QueueError> {
         let is_resumable =
             is_long_poll && self.precondition == Precondition::None && self.options.once.is_none();
@@ -238,13 +122,18 @@ impl Queue {
             true => Action::ReceiveAs { max, mode, worker: worker.to_owned() },
             false => Action::Receive { max, mode },
         };
-        let submit = self.submit(action, options);
+        let submit = async {
+            let Some(wait) = &wait else { return self.submit(action, options).await };
+            Ok(self.client.submit_waiting(self.encode(action, options)?, wait).await?)
+        };
         if is_resumable {
             let (abandoned, decode) =
                 (&self.client.shared.unfinished.receives, |it| self.decode_received(it));
-            return self.resume_or_submit(abandoned, (mode, max as usize), submit, decode).await;
+            let what = (mode, max as usize, wait.clone());
+            return self.resume_or_submit(abandoned, what, submit, decode).await;
         }
-        self.decode_received(submit.await?.await.map_err(client_closed_error)??)
+        let answer = submit.await?.await.map_err(client_closed_error)??;
+        if answer.0 == NO_MESSAGES { Ok(Vec::new()) } else { self.decode_received(answer) }
     }
 
     fn decode_received(

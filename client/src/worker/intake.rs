@@ -18,7 +18,9 @@ use crate::error::{CallError, Rejected};
 use crate::leases::Leases;
 use crate::message::Delivery;
 use crate::queue::{Queue, QueueError};
+use crate::withdrawal::Withdrawal;
 use queues::ReceiveMode;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -30,6 +32,8 @@ const ROUND_RECEIVES_MAX: usize = 256;
 const LONG_POLL: Duration = Duration::from_secs(30);
 /// The long poll of a worker that ends when its queue is empty.
 const SHORT_POLL: Duration = Duration::from_secs(1);
+/// A lease is counted from the start of the wait that brings it, so each wait lasts only this fraction of a lease.
+const WAITS_PER_LEASE: u32 = 8;
 
 /// Receives whose outcome is unknown. Each may have leased a message that the worker cannot give back.
 #[derive(Default, Debug)]
@@ -135,8 +139,12 @@ impl<'a> Intake<'a> {
                     }
                     round_max = count.max(1);
                     self.set_drained(true);
-                    self.unless_stopped(self.wait_for_messages(is_idle)).await;
+                    if self.receive_on_arrival().await.is_none() {
+                        self.unless_stopped(self.wait_for_messages(is_idle)).await;
+                    }
                     self.set_drained(false);
+                    self.admit_or_defer_doubtful().await;
+                    self.hand_over_redelivered().await;
                 }
                 Err(error) if is_transient(&error) => {
                     self.options.report(&WorkEvent::CallFailed(error));
@@ -301,6 +309,65 @@ impl<'a> Intake<'a> {
     fn start_job(&self, job: Job) {
         // If the worker has stopped, the job is dropped, which returns its message.
         let _awaited = self.jobs.send(Ok(job));
+    }
+
+    /// Waits at the leader for one message, or an error. `None` if that is not possible, or no longer.
+    async fn receive_on_arrival(&mut self) -> Option<()> {
+        let (lease, token) = (self.options.lease, Withdrawal::default());
+        let (queue, wait) = (self.queue.with_cancellation(&token), lease / WAITS_PER_LEASE);
+        if self.options.ends_when_empty || wait < SHORT_POLL {
+            return None;
+        }
+        let slot = tokio::select! {
+            biased;
+            mut slots = self.free_slots(1) => slots.pop()?,
+            () = std::future::ready(()) => return None,
+        };
+        let options =
+            ReceiveOptions { max: 1, mode: ReceiveMode::Lease { millis: millis(lease) }, wait };
+        let (received, asked_at) = loop {
+            let asked_at = Instant::now();
+            let mut call = pin!(queue.receive_on_arrival(options.clone(), &self.options.name));
+            let arrival = tokio::select! {
+                biased;
+                arrival = &mut call => arrival,
+                () = self.wait_until_unable_to_start() => {
+                    token.withdraw();
+                    call.await
+                }
+            };
+            if let Some(received) = arrival.transpose()?.map(|mut it| it.messages.pop()).transpose()
+            {
+                break (received, asked_at);
+            }
+        };
+        self.set_drained(false);
+        match received {
+            Ok(received) => self.hand_over(received.delivery, slot, asked_at),
+            Err(error) => {
+                self.unanswered.on_error(&error);
+                if !token.is_withdrawn() {
+                    self.options.report(&WorkEvent::CallFailed(error));
+                    self.unless_stopped(sleep(RETRY_PAUSE)).await;
+                }
+            }
+        }
+        Some(())
+    }
+
+    /// Completes when the worker stops, or its capacity falls below the slots that are taken.
+    async fn wait_until_unable_to_start(&self) {
+        let is_exceeded =
+            |capacity: &usize| capacity + self.slots.available_permits() < self.options.concurrency;
+        let exceeded = async {
+            let mut capacity = self.options.capacity.clone()?;
+            capacity.wait_for(is_exceeded).await.ok().map(drop)
+        };
+        tokio::select! {
+            biased;
+            () = self.jobs.closed() => {}
+            Some(()) = exceeded => {}
+        }
     }
 
     async fn wait_for_messages(&self, is_idle: bool) {

@@ -3,6 +3,7 @@
 mod erasure;
 mod inquiries;
 pub(super) mod leases;
+mod offers;
 pub(super) mod salvage;
 mod ticks;
 
@@ -45,7 +46,9 @@ use engine::limits::bounds::{
 };
 use engine::limits::usage::Usage;
 use engine::limits::work::WorkAmount;
-use engine::state_machine::unstable::{Accounting, Dependent, Incremental, LeaderCommands};
+use engine::state_machine::unstable::{
+    Accounting, Dependent, Incremental, LeaderCommands, Offering,
+};
 use engine::state_machine::{
     BodyChanges, BodyRef, CommandContext, RestoreError, RestoreProgress, SnapshotReader,
     StateMachine, WatchOutcome, read_value,
@@ -392,6 +395,11 @@ impl StateMachine for Queues {
     }
 
     fn leader_commands_mut(&mut self) -> Option<&mut dyn LeaderCommands> {
+        Some(self)
+    }
+
+    #[inline]
+    fn offering(&self) -> Option<&dyn Offering<Reply>> {
         Some(self)
     }
 

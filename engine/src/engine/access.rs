@@ -82,6 +82,9 @@ impl<S: StateMachine> Engine<S> {
         effects: &mut Vec<Effect<S::Reply>>,
     ) {
         let (token, request) = asked;
+        if let Request::ProposeWhenReady { block, until } = request {
+            return self.propose_when_ready(now, Some(who), (token, block, until), effects);
+        }
         let refusal = match self.authorise_request(who, &request) {
             AccessDecision::Allowed => return self.on_request(now, who, token, request, effects),
             AccessDecision::Owned(block) => {
@@ -123,6 +126,7 @@ impl<S: StateMachine> Engine<S> {
             }
             // A follower redirects proposals; queries are checked when they are answered.
             Request::Propose(_) | Request::Query(_) | Request::QueryHere(_) => Ok(()),
+            Request::ProposeWhenReady { .. } => unreachable!("`offers` authorises it"),
         };
         checked.map_or_else(
             |denied| AccessDecision::Refused(Response::Rejected(denied.into())),
@@ -158,6 +162,10 @@ impl<S: StateMachine> Engine<S> {
             Who::User(id) => self.accessing.access.user(id),
         };
         user.map(User::without_tokens)
+    }
+
+    pub(super) fn is_block_allowed(&self, who: Who, bytes: &[u8]) -> bool {
+        matches!(self.authorise_block(who, bytes), AccessDecision::Allowed)
     }
 
     fn authorise_block(&self, who: Who, bytes: &[u8]) -> AccessDecision<S::Reply> {

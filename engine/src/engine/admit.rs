@@ -27,7 +27,11 @@ impl<S: StateMachine> Engine<S> {
         let outcome = match self.admit(now, &request) {
             Err(rejection) => Err(Response::Rejected(rejection)),
             Ok(()) => match request {
-                Request::Propose(block) => self.propose(now, token, &block),
+                Request::Propose(block) => self.propose(now, token, &block, effects),
+                // `request_of` passes on only the proposal.
+                Request::ProposeWhenReady { block, until } => {
+                    return self.propose_when_ready(now, None, (token, block, until), effects);
+                }
                 Request::Query(query) | Request::QueryHere(query) => {
                     self.queue_until_leadership_confirmed(who, token, Request::Query(query));
                     Ok(())
@@ -89,7 +93,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Checks that this member can serve the request now.
-    fn admit(&self, now: Now, request: &Request) -> Result<(), Rejection> {
+    pub(super) fn admit(&self, now: Now, request: &Request) -> Result<(), Rejection> {
         match request {
             Request::Propose(_)
             | Request::Query(_)
@@ -117,6 +121,7 @@ impl<S: StateMachine> Engine<S> {
                 return self.check_is_leader().and_then(|()| self.check_watch_limits());
             }
             Request::Watch { .. } => return self.check_is_leader(),
+            Request::ProposeWhenReady { .. } => return Ok(()),
             Request::QueryHere(_) | Request::QueryStale(_) if self.stalls.is_worker_stalled => {
                 self.check_is_leader()?
             }

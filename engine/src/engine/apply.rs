@@ -10,7 +10,7 @@ use super::lookahead::Lookahead;
 use super::{Effect, Effects, Engine, Event, apply_leader_command};
 use crate::access::ResolvedAccessChange;
 use crate::agreement::Agreement;
-use crate::api::{CommandError, Response};
+use crate::api::{CommandError, Response, Token};
 use crate::ids::Sequence;
 use crate::limits::work::{BYTES_PER_UNIT, WorkAmount};
 use crate::record::control::Control;
@@ -331,6 +331,9 @@ impl<S: StateMachine> Engine<S> {
                     Response::SessionClosed
                 }
                 BlockKind::Commands => {
+                    if !self.offers.is_empty() && progress.begun.is_none() {
+                        self.note_applying(&block);
+                    }
                     let offset = u32::try_from(start).expect("bounded by the record");
                     let start = CommandContext { term, index, log_time, offset };
                     let results = self.apply_commands(start, &block, progress, &mut lookahead);
@@ -409,21 +412,33 @@ impl<S: StateMachine> Engine<S> {
     /// spent.
     fn send_responses(&mut self, effects: &mut Effects<S>) {
         while !self.turn.applying.has_spent_twice_budget()
-            && let Some(mut response) = self.applying.responses.pop_front()
+            && let Some(response) = self.applying.responses.pop_front()
         {
             // A deposed leader has no request token left: it has already answered its clients with `Response::Unknown`.
             let Some(token) = self.proposals.take_token(self.applied_index) else {
                 return self.applying.responses.clear();
             };
-            let mut wanted = Vec::new();
-            if let Response::Applied { results, .. } = &mut response {
-                results.iter().flatten().for_each(|reply| S::bodies(reply, &mut wanted));
-                if !wanted.is_empty() {
-                    results.iter_mut().flatten().for_each(S::tell);
-                }
+            if let Some(token) = token {
+                self.respond_to_block(token, response, effects);
             }
-            self.turn.applying.add(WorkAmount::from_bounded_units(wanted.len() as u64));
-            self.respond_with_bodies(token, response, wanted, effects);
         }
+    }
+
+    #[inline]
+    pub(super) fn respond_to_block(
+        &mut self,
+        token: Token,
+        mut response: Response<S::Reply>,
+        effects: &mut Effects<S>,
+    ) {
+        let mut wanted = Vec::new();
+        if let Response::Applied { results, .. } = &mut response {
+            results.iter().flatten().for_each(|reply| S::bodies(reply, &mut wanted));
+            if !wanted.is_empty() {
+                results.iter_mut().flatten().for_each(S::tell);
+            }
+        }
+        self.turn.applying.add(WorkAmount::from_bounded_units(wanted.len() as u64));
+        self.respond_with_bodies(token, response, wanted, effects);
     }
 }

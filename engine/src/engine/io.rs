@@ -32,6 +32,11 @@ pub enum Input {
         /// The token of the request.
         token: Token,
     },
+    /// Lets a request time out now, if it waits.
+    EndWait {
+        /// The token of the request.
+        token: Token,
+    },
     /// The [`Effect::Persist`] with this id, and all earlier ones, are durable.
     Persisted(IoId),
     /// Completes an [`Effect::Fetch`].

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | the vocabulary | `io`, `event`, `config` |
 //! | a request, in order | `access`, `admit`, `propose` or `read`, `apply` with `lookahead`, `fetches` with `excerpts` |
+//! | a receive in the entry of a send | `offers` |
 //! | the ticks of schedules | `leader_commands` |
 //! | short turns | `turn` |
 //! | operators' requests | `change` (members and leader), `agreement` (levels and settings), `backups` |
@@ -41,6 +42,7 @@ mod log_repair;
 mod lookahead;
 mod memory;
 mod migration;
+mod offers;
 mod outages;
 mod pace;
 mod propose;
@@ -105,6 +107,7 @@ use io::{Effects, ServeResult, not_leader, respond_all};
 #[doc(hidden)]
 pub use leader_commands::apply_leader_command;
 use leaps::LogTimeJumpState;
+use offers::Offers;
 use outages::OutageMonitor;
 use propose::Proposals;
 use read::ReadQueue;
@@ -158,6 +161,7 @@ pub struct Engine<S: StateMachine> {
     work: WorkMeter,
     turn_work: WorkAmount,
     proposals: Proposals,
+    offers: Offers,
     reads: ReadQueue,
     bodies: PendingBodyReads<S::Reply>,
     held: HeldResponses<S::Reply>,
@@ -277,6 +281,7 @@ impl<S: StateMachine> Engine<S> {
             work: WorkMeter::default(),
             turn_work: WorkAmount::default(),
             proposals: Proposals::default(),
+            offers: Offers::default(),
             reads: ReadQueue::default(),
             bodies: PendingBodyReads::default(),
             held: HeldResponses::new(),
@@ -316,6 +321,7 @@ impl<S: StateMachine> Engine<S> {
             }
             // Only watches are cancelled; a pending query still gets its response.
             Input::Forget { token } => self.reads.remove_watch(token),
+            Input::EndWait { token } => self.reads.time_out(token, effects),
             Input::Persisted(io) => {
                 self.raft.on_persisted(io, now.monotonic, &mut self.outputs);
                 self.process_raft_outputs(now, effects);
@@ -391,6 +397,7 @@ impl<S: StateMachine> Engine<S> {
             self.freeze_check_deadline(),
             self.next_slice_at().filter(|_| !self.machine.is_waiting()),
             self.reads.next_deadline(),
+            self.offer_deadline(),
             self.changes.next_deadline(),
             self.bodies.next_deadline(),
             self.repair.next_deadline(),
@@ -430,6 +437,7 @@ impl<S: StateMachine> Engine<S> {
             self.append_disk_shortage_change(now);
             self.append_agreement_if_changed(now);
             self.append_time_change(now);
+            self.undo_lapsed_offers(now);
             self.append_batch_unless_disk_busy(now);
             self.append_leader_command(now);
             self.append_tick(now);
@@ -440,6 +448,7 @@ impl<S: StateMachine> Engine<S> {
         self.forward_received_snapshot_chunks(effects);
         self.raft.on_turn(now.monotonic, &mut self.outputs);
         self.process_raft_outputs(now, effects);
+        self.offers.answer_woken(effects);
         self.check_wake_ups(now.monotonic, effects);
         self.machine.tidy();
         self.collect_state_machine_work();
@@ -552,6 +561,7 @@ impl<S: StateMachine> Engine<S> {
         }
         if self.told.0 == RoleName::Leader && (role != RoleName::Leader || term != self.told.1) {
             self.abandon_proposals(leader, effects);
+            self.offers.abandon();
             self.reads.abandon_watches(leader, effects);
             self.abandon_membership_requests(now, leader, effects);
             self.abandon_control_request(leader, effects);

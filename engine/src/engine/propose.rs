@@ -20,8 +20,10 @@ use alloc::string::ToString;
 pub(super) struct Proposals {
     batch: RecordBuilder,
     /// The request token of each pending block of commands, oldest first: blocks in the log, then those in the batch
-    /// not yet appended.
-    tokens: VecDeque<Token>,
+    /// not yet appended. Nobody may wait for a block that the leader has added; see `offers`.
+    tokens: VecDeque<Option<Token>>,
+    /// The number of the first of them. Blocks are numbered from the start of the leadership.
+    first_number: u64,
     /// The number of blocks in the batch that is not yet appended to the log.
     batch_blocks: usize,
     /// The estimated cost of its commands; see `Incremental::add_cost`.
@@ -52,15 +54,54 @@ impl Proposals {
         self.appended.front().is_some_and(|appended| appended.index == index)
     }
 
-    /// Takes the request token of the next unanswered block of commands in entry `index`, if a client waits for it.
-    pub(super) fn take_token(&mut self, index: LogIndex) -> Option<Token> {
+    /// Takes the request token of the next unanswered block in entry `index`, if this leader has proposed it.
+    pub(super) fn take_token(&mut self, index: LogIndex) -> Option<Option<Token>> {
         let appended = self.appended.front_mut().filter(|appended| appended.index == index)?;
         appended.blocks -= 1;
         if appended.blocks == 0 {
             self.uncommitted_bytes -= appended.bytes;
             self.appended.pop_front();
         }
+        self.first_number += 1;
         Some(self.tokens.pop_front().expect("every block has its token"))
+    }
+
+    pub(super) fn is_pending(&self, number: u64) -> bool {
+        number >= self.first_number
+    }
+
+    pub(super) fn set_token(&mut self, number: u64, token: Token) {
+        self.tokens[(number - self.first_number) as usize] = Some(token);
+    }
+
+    /// The payload of the open batch.
+    pub(super) fn batch(&self) -> &[u8] {
+        self.batch.payload()
+    }
+
+    #[inline]
+    pub(super) fn has_room_for(&self, block_bytes: usize, cost: u64) -> bool {
+        let would_be = self.batch.payload_len() + LENGTH_BYTES + block_bytes;
+        !bounds::BATCH_BYTES_MAX.is_exceeded_by(would_be)
+            && would_be <= pages::payload_bytes_max()
+            && self.batch_cost + cost <= bounds::COMMAND_WORK_MAX.get()
+    }
+
+    /// Adds a block to the open batch, and returns its number.
+    #[inline]
+    pub(super) fn push(&mut self, bytes: &[u8], cost: u64, token: Option<Token>) -> u64 {
+        self.batch_cost += cost;
+        let len = u32::try_from(bytes.len()).expect("a checked block fits a record");
+        let added = LENGTH_BYTES + bytes.len();
+        // Also reserve capacity for the page checksums, or appending them would reallocate the whole batch.
+        let reserved = added + (self.batch.payload_len() + added) / 64;
+        let payload = self.batch.payload_mut();
+        payload.reserve(reserved);
+        payload.extend_from_slice(&len.to_le_bytes());
+        payload.extend_from_slice(bytes);
+        self.tokens.push_back(token);
+        self.batch_blocks += 1;
+        self.first_number + self.tokens.len() as u64 - 1
     }
 
     pub(super) fn check_invariants(&self, is_leader: bool, last_index: LogIndex) {
@@ -77,7 +118,16 @@ impl Proposals {
 
 impl<S: StateMachine> Engine<S> {
     /// Adds a client's block of commands to the batch that becomes the next log entry.
-    pub(super) fn propose(&mut self, now: Now, token: Token, bytes: &[u8]) -> ServeResult<S> {
+    pub(super) fn propose(
+        &mut self,
+        now: Now,
+        token: Token,
+        bytes: &[u8],
+        effects: &mut Effects<S>,
+    ) -> ServeResult<S> {
+        if !self.offers.is_empty() && self.confirm_offer(token, bytes, effects) {
+            return Ok(());
+        }
         let max = self.limits.uncommitted_bytes_max as u64;
         let used = self.proposals.unapplied_bytes();
         if bounds::UNCOMMITTED_BYTES_MAX.note_if(used >= max) {
@@ -85,27 +135,20 @@ impl<S: StateMachine> Engine<S> {
             return Err(Response::Rejected(Rejection::Full { what, used, max }));
         }
         let cost = self.check_block(now, bytes)?;
-        let would_be = self.proposals.batch.payload_len() + LENGTH_BYTES + bytes.len();
-        if bounds::BATCH_BYTES_MAX.is_exceeded_by(would_be)
-            || would_be > pages::payload_bytes_max()
-            || self.proposals.batch_cost + cost > bounds::COMMAND_WORK_MAX.get()
-        {
+        self.add_to_batch(now, bytes, cost, Some(token));
+        Ok(())
+    }
+
+    #[inline]
+    pub(super) fn add_to_batch(&mut self, now: Now, bytes: &[u8], cost: u64, token: Option<Token>) {
+        if !self.proposals.has_room_for(bytes.len(), cost) {
             self.seal_open_batch(now);
         }
-        self.proposals.batch_cost += cost;
-        let len = u32::try_from(bytes.len()).expect("a checked block fits a record");
-        let payload = self.proposals.batch.payload_mut();
-        // Also reserve capacity for the page checksums, or appending them would reallocate the whole batch.
-        payload.reserve(LENGTH_BYTES + bytes.len() + would_be / 64);
-        payload.extend_from_slice(&len.to_le_bytes());
-        payload.extend_from_slice(bytes);
-        self.proposals.tokens.push_back(token);
-        self.proposals.batch_blocks += 1;
+        self.proposals.push(bytes, cost, token);
         let is_full = self.proposals.batch.payload_len() >= self.limits.batch_bytes_target;
         if bounds::BATCH_BYTES_TARGET.note_if(is_full) {
             self.append_batch_entry(now);
         }
-        Ok(())
     }
 
     pub(super) fn has_open_batch(&self) -> bool {
@@ -113,7 +156,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Validates a block before it enters the log, and returns its cost.
-    fn check_block(&self, now: Now, bytes: &[u8]) -> Result<u64, Response<S::Reply>> {
+    pub(super) fn check_block(&self, now: Now, bytes: &[u8]) -> Result<u64, Response<S::Reply>> {
         let block = Block::parse(bytes).map_err(|error| {
             Response::Rejected(Rejection::Malformed { reason: error.to_string() })
         })?;
@@ -160,6 +203,7 @@ impl<S: StateMachine> Engine<S> {
     fn append_batch_entry(&mut self, now: Now) {
         self.append_noop_before_batch(now);
         self.append_timestamp_error_bound(now);
+        self.add_offers(now);
         let expected_bytes = self.proposals.batch.payload_len();
         // Allocate with headroom, because a reallocation would copy the batch.
         let capacity = (expected_bytes + expected_bytes / 8).min(self.limits.batch_bytes_target);
@@ -178,7 +222,11 @@ impl<S: StateMachine> Engine<S> {
     pub(super) fn abandon_proposals(&mut self, leader: Option<NodeId>, effects: &mut Effects<S>) {
         let mut abandoned = core::mem::take(&mut self.proposals);
         let in_log = abandoned.tokens.len() - abandoned.batch_blocks;
-        respond_all(abandoned.tokens.drain(..in_log), &Response::Unknown { leader }, effects);
-        respond_all(abandoned.tokens, &not_leader(leader), effects);
+        respond_all(
+            abandoned.tokens.drain(..in_log).flatten(),
+            &Response::Unknown { leader },
+            effects,
+        );
+        respond_all(abandoned.tokens.into_iter().flatten(), &not_leader(leader), effects);
     }
 }

@@ -6,6 +6,7 @@
 //!
 //! Next: `fetches` sends what answers refer to.
 
+use super::offers::WaitingBlock;
 use super::{Effect, Effects, Engine, ServeResult, not_leader};
 use crate::access::Who;
 use crate::api::{Request, Response, Token};
@@ -25,6 +26,13 @@ struct Watch {
     until: Micros,
     query: Bytes,
     is_broadcast: bool,
+    block: Option<WaitingBlock>,
+}
+
+impl Watch {
+    fn bytes(&self) -> usize {
+        self.query.len() + self.block.as_ref().map_or(0, |it| it.bytes.len())
+    }
 }
 
 /// A record that a watcher was woken, kept so that other watchers can be woken if it does not take the item.
@@ -74,6 +82,7 @@ pub(crate) fn request_bytes(request: &Request) -> usize {
         | Request::Query(bytes)
         | Request::QueryHere(bytes)
         | Request::QueryStale(bytes)
+        | Request::ProposeWhenReady { block: bytes, .. }
         | Request::Watch { query: bytes, .. } => bytes.len(),
         Request::Change(_) | Request::Transfer { .. } | Request::Backup(_) => 0,
     }
@@ -117,13 +126,37 @@ impl ReadQueue {
     fn add_watch(&mut self, token: Token, watch: Watch) {
         self.watchers.entry(watch.key).or_default().push_back(token);
         self.deadlines.insert((watch.until, token));
-        self.watches_bytes += watch.query.len();
+        self.watches_bytes += watch.bytes();
         self.watches.insert(token, watch);
     }
 
+    pub(super) fn add_waiting_block(
+        &mut self,
+        token: Token,
+        key: u64,
+        until: Micros,
+        query: Bytes,
+        block: WaitingBlock,
+    ) {
+        self.add_watch(token, Watch { key, until, query, is_broadcast: false, block: Some(block) });
+    }
+
+    /// The oldest watcher of `key`, and its block if it has one.
+    pub(super) fn first_in_line(&self, key: u64) -> Option<(Token, Option<WaitingBlock>)> {
+        let (token, _) = self.oldest_watcher(key)?;
+        Some((token, self.watches[&token].block.clone()))
+    }
+
+    pub(super) fn time_out<R>(&mut self, token: Token, effects: &mut Vec<Effect<R>>) {
+        if self.watches.contains_key(&token) {
+            self.remove_watch(token);
+            effects.push(Effect::Respond { token, response: Response::TimedOut });
+        }
+    }
+
     pub(super) fn remove_watch(&mut self, token: Token) {
-        let Some(Watch { key, until, query, .. }) = self.watches.remove(&token) else { return };
-        self.watches_bytes -= query.len();
+        let Some(watch @ Watch { key, until, .. }) = self.watches.remove(&token) else { return };
+        self.watches_bytes -= watch.bytes();
         self.deadlines.remove(&(until, token));
         if let Some(tokens) = self.watchers.get_mut(&key) {
             // The linear search is usually short: the watcher to remove is typically the oldest, at the front.
@@ -184,8 +217,7 @@ impl ReadQueue {
             if until > now {
                 break;
             }
-            self.remove_watch(token);
-            effects.push(Effect::Respond { token, response: Response::TimedOut });
+            self.time_out(token, effects);
         }
     }
 
@@ -200,7 +232,7 @@ impl ReadQueue {
         self.looks.clear();
         self.woken.clear();
         for (token, watch) in core::mem::take(&mut self.watches) {
-            self.watches_bytes -= watch.query.len();
+            self.watches_bytes -= watch.bytes();
             effects.push(Effect::Respond { token, response: not_leader(leader) });
         }
     }
@@ -236,6 +268,10 @@ impl<S: StateMachine> Engine<S> {
 
     pub(crate) fn watchers(&self, key: u64) -> impl Iterator<Item = Token> {
         self.reads.watchers.get(&key).into_iter().flatten().copied()
+    }
+
+    pub(crate) fn watched_query(&self, token: Token) -> Option<&[u8]> {
+        self.reads.watches.get(&token).map(|watch| &*watch.query)
     }
 
     /// Whether another turn could answer a query at once.
@@ -361,7 +397,7 @@ impl<S: StateMachine> Engine<S> {
                 // Copy, so that these few bytes do not keep the whole receive buffer alive.
                 let query = Bytes::copy_from_slice(query);
                 let is_broadcast = outcome != WatchOutcome::Wait(key);
-                self.reads.add_watch(token, Watch { key, until, query, is_broadcast });
+                self.reads.add_watch(token, Watch { key, until, query, is_broadcast, block: None });
                 Ok(())
             }
         }

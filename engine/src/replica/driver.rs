@@ -84,6 +84,8 @@ pub enum Input {
     Ask { token: Token, ask: Box<Ask> },
     /// The client no longer needs the response. The request may still take effect.
     Cancel { token: Token },
+    /// Lets a [`Request::ProposeWhenReady`] time out now, if it still waits.
+    EndWait { token: Token },
     /// Begins a batch of inputs; see [`Replica::note_steady`].
     SteadyClock(Micros),
     /// The time server with this index in [`Setup::time_servers`] has answered.
@@ -168,6 +170,7 @@ impl<S: StateMachine> Replica<S> {
                 );
             }
             Input::Cancel { token } => self.on_cancel(now, token, outputs),
+            Input::EndWait { token } => self.on_end_of_wait(now, token, outputs),
             Input::SteadyClock(steady) => self.note_steady(now, steady),
             Input::TimeResponse { server, datagram } => self.on_time_server(now, server, &datagram),
             Input::Link { peer, event } => match event {

@@ -118,6 +118,18 @@ pub trait LeaderCommands {
     fn bodies_of_command(&self, command: &[u8]) -> Vec<Range<usize>>;
 }
 
+/// A machine whose commands can wait at the leader for an item, and then join the entry that brings it.
+pub trait Offering<R> {
+    /// If this command may wait: the query to watch, and the longest time that it may stay out of the log.
+    fn watch_for(&self, command: &[u8], log_time: Micros) -> Option<(Vec<u8>, Option<Micros>)>;
+
+    /// Appends the wake-up keys for which a valid command will probably bring an item. Returns the units of work done.
+    fn foretell(&self, command: &[u8], keys: &mut Vec<u64>) -> u64;
+
+    /// The command that undoes a waiting one whose reply nobody has seen; `None` if it had no effect.
+    fn undo(&self, command: &[u8], reply: &R) -> Option<Vec<u8>>;
+}
+
 /// A machine that turns each call into a job for a worker on another thread. Its driver must run a turn whenever the
 /// worker progresses.
 ///

@@ -62,6 +62,13 @@ pub enum Call {
     Status,
     /// The next step of a backup, which any node serves from its own disk. The frame has no payload (tail).
     Backup(BackupRequest),
+    /// See [`Request::ProposeWhenReady`](crate::api::Request::ProposeWhenReady); the block is in the frame's tail.
+    ProposeWhenReady {
+        /// The longest time to wait.
+        timeout: Micros,
+    },
+    /// Lets the call with this request number time out now, if it still waits. It has no answer of its own.
+    EndWait,
 }
 
 /// From node to client.

@@ -46,6 +46,8 @@ pub const PROTOCOL_MAX: u16 = LEVEL_MAX;
 /// The first protocol version in which a node sends keepalives to the sender of a long frame while it receives that
 /// frame.
 pub const PROTOCOL_LONG_FRAME_KEEPALIVE: u16 = 8;
+/// From this protocol on, a node knows [`Call::ProposeWhenReady`](client::Call::ProposeWhenReady).
+pub const PROTOCOL_OFFERS: u16 = 11;
 
 /// A whole frame, its checksums verified.
 #[derive(Clone, PartialEq, Eq, Debug)]

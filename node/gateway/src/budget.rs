@@ -40,6 +40,8 @@ pub(crate) struct Budget {
     /// Memory for messages that are being fetched by receives that are expected to be small. Such a receive returns its
     /// messages to the queue if they do not fit.
     pub(crate) small_receives: Pool,
+    /// The same for those that wait at the leader. A poll that finds no room here uses a watch.
+    pub(crate) waiting_receives: Pool,
     /// Memory for responses, held until they are written to the socket.
     pub(crate) answers: Pools,
     /// Memory for pages of lists that are being fetched.
@@ -75,6 +77,7 @@ impl Budget {
             requests: Pools::new(SMALL_BODY_BYTES, 16 * unit, 24 * unit),
             fetches: Pools::new(FETCH_BYTES_MIN, 20 * unit, 16 * unit),
             small_receives: Pool::new(8 * unit),
+            waiting_receives: Pool::new(4 * unit),
             listings: Pool::new(8 * unit),
             parsed_bytes_max: 32 * unit,
             read_bytes_max: match memory_bytes.map(|bytes| bytes >> 30) {

@@ -130,7 +130,18 @@ impl Caller {
             (share, budget.small_receives.reserve(guess).await)
         };
         let _room = wait_for_capacity(reserved).await.ok_or_else(out_of_memory_error)?;
-        let fetched = call.await?;
+        Ok(self.admit_small_receive(traffic, guess, call.await?, messages).await?)
+    }
+
+    /// Reserves memory for the response to a small receive. `None` if it was larger than `guess`, and has no room.
+    pub(crate) async fn admit_small_receive<T>(
+        &self,
+        traffic: &QueueTraffic,
+        guess: usize,
+        fetched: T,
+        messages: impl for<'a> FnOnce(&'a T) -> Vec<&'a Message>,
+    ) -> Result<Option<T>, CallError> {
+        let budget = &self.resources.budget;
         let (bytes, written) = raw_and_encoded_bytes(&messages(&fetched));
         if written == 0 {
             return Ok(Some(fetched));

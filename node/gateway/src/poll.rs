@@ -1,14 +1,14 @@
 //! Long polls.
 //!
 //! A receive costs a log entry, so a poll first checks with a read whether there are messages, and sleeps if not. It
-//! skips that check only on a busy queue. Among a user's polls for one queue, only one registers a watch for new
-//! messages at the leader, so polls whose clients disconnect leave no watches behind. Next: `receive`, `traffic`.
+//! skips that check only on a busy queue. Among a user's polls for one queue only one, the *watcher*, waits at the
+//! leader. Its receive waits with it if it can, and then joins the entry of the next send. Next: `receive`, `traffic`.
 
 use crate::caller::Caller;
 use crate::lifecycle::Phase;
-use crate::receive::{self, Leases, Receive};
+use crate::receive::{self, Leased, Receive};
 use crate::traffic::QueueTraffic;
-use client::{Precondition, QueueError, Received, Refusal};
+use client::{Precondition, QueueError, Refusal};
 use engine::access::Right;
 use std::time::Duration;
 use tokio::sync::MutexGuard;
@@ -25,6 +25,12 @@ const WATCH_GRACE_PERIOD: Duration = Duration::from_millis(500);
 /// How long a poll waits that comes while the gateway stops. Answered at once, its consumer would poll in a busy loop.
 const STOPPING_WAIT: Duration = Duration::from_millis(500);
 
+enum WakeUp {
+    /// Says whether a message may be available.
+    Hint(bool),
+    Received(Leased),
+}
+
 /// A guard that counts a poll in its queue's [`QueueTraffic`] until it is dropped.
 struct PollCountGuard<'a>(&'a QueueTraffic);
 
@@ -39,7 +45,7 @@ pub(crate) async fn receive(
     caller: &Caller,
     receive: Receive<'_>,
     wait: Duration,
-) -> Result<(Vec<Received>, Leases), QueueError> {
+) -> Result<Leased, QueueError> {
     let (until, traffic) = (Instant::now() + wait, caller.traffic(receive.queue));
     *traffic.polls.lock() += 1;
     let _counted = PollCountGuard(&traffic);
@@ -64,55 +70,85 @@ pub(crate) async fn receive(
                 Some(_) => Box::pin(wake_sleeping_polls(caller, receive, &traffic)).await,
                 None => 0,
             };
-            let (messages, leases) = receive::receive_immediately(caller, receive).await?;
-            let got_at = (!messages.is_empty()).then(Instant::now);
-            if let Some(known) = caller.cached_description(receive.queue) {
-                *known.filled_at.lock() = got_at.filter(|_| messages.len() == receive.max as usize);
-            }
-            if watcher.is_some() {
-                *traffic.burst.lock() = got_at.map(|at| (at, 2 * more + 1));
-            }
-            if !messages.is_empty() {
-                return Ok((messages, leases));
+            let leased = receive::receive_immediately(caller, receive).await?;
+            let note = Haul {
+                count: leased.0.len(),
+                has_waited: false,
+                more: watcher.as_ref().map(|_| more),
+            };
+            note.record(caller, receive, &traffic);
+            if !leased.0.is_empty() {
+                return Ok(leased);
             }
         }
         if until.saturating_duration_since(Instant::now()) < Duration::from_millis(1) {
             sleep_until(until).await;
             return Ok(Default::default());
         }
-        is_due = tokio::select! {
+        let wake_up = tokio::select! {
             biased;
             () = lifecycle.wait_for_phase(last_phase) => break,
-            woken = Box::pin(sleep(caller, receive.queue, &traffic, &mut watcher, until, sleep_max)) => woken?,
+            woken = Box::pin(sleep(caller, receive, &traffic, &mut watcher, until, sleep_max)) => woken?,
             () = caller.wait_until_memory_contended() => break,
             () = sleep_until(until + WATCH_GRACE_PERIOD) => break,
         };
+        match wake_up {
+            WakeUp::Hint(may_be_available) => is_due = may_be_available,
+            WakeUp::Received(leased) => return Ok(leased),
+        }
     }
     // Cancels the poll's watch at the leader.
     caller.withdrawal.withdraw();
     Ok(Default::default())
 }
 
-/// Sleeps, at most until `until`, and returns whether a message may be available. A poll that becomes the queue's
-/// watcher keeps that lock in `watcher`.
+/// What a receive says about its queue's traffic.
+struct Haul {
+    count: usize,
+    has_waited: bool,
+    /// For the watcher: how many sleeping polls it has woken.
+    more: Option<usize>,
+}
+
+impl Haul {
+    fn record(self, caller: &Caller, receive: Receive<'_>, traffic: &QueueTraffic) {
+        let got_at = (self.count > 0 && !self.has_waited).then(Instant::now);
+        if let Some(known) = caller.cached_description(receive.queue) {
+            *known.filled_at.lock() = got_at.filter(|_| self.count == receive.max as usize);
+        }
+        if let Some(more) = self.more {
+            *traffic.burst.lock() = got_at.map(|at| (at, 2 * more + 1));
+        }
+    }
+}
+
+/// Sleeps, at most until `until`. A poll that becomes the queue's watcher keeps that lock in `watcher`.
 async fn sleep<'a>(
     caller: &Caller,
-    queue: &str,
+    receive: Receive<'_>,
     traffic: &'a QueueTraffic,
     watcher: &mut Option<MutexGuard<'a, ()>>,
     until: Instant,
     sleep_max: Duration,
-) -> Result<bool, QueueError> {
+) -> Result<WakeUp, QueueError> {
     if watcher.is_none() {
         tokio::select! {
             biased;
             turn = traffic.watcher.lock() => *watcher = Some(turn),
-            () = traffic.wake.notified() => return Ok(true),
-            () = sleep_until(until) => return Ok(false),
+            () = traffic.wake.notified() => return Ok(WakeUp::Hint(true)),
+            () = sleep_until(until) => return Ok(WakeUp::Hint(false)),
         }
     }
-    let left = until.saturating_duration_since(Instant::now());
-    caller.client.queue(queue).wait(left.min(sleep_max)).await
+    let left = || until.saturating_duration_since(Instant::now()).min(sleep_max);
+    let more = Some(Box::pin(wake_sleeping_polls(caller, receive, traffic)).await);
+    match receive::receive_on_arrival(caller, receive, traffic, left()).await? {
+        Some((leased, _)) if leased.0.is_empty() => Ok(WakeUp::Hint(false)),
+        Some((leased, has_waited)) => {
+            Haul { count: leased.0.len(), has_waited, more }.record(caller, receive, traffic);
+            Ok(WakeUp::Received(leased))
+        }
+        None => caller.client.queue(receive.queue).wait(left()).await.map(WakeUp::Hint),
+    }
 }
 
 /// In a burst, wakes sleeping polls for the messages that the watcher will not take, and returns how many. Otherwise

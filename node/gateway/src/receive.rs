@@ -7,6 +7,8 @@ use crate::account::CALL_TIMEOUT;
 use crate::caller::{Caller, SharedResources};
 use crate::chores::Chores;
 use crate::exchange::Response;
+use crate::traffic::QueueTraffic;
+use client::compact::{Arrival, CompactCalls, ReceiveOptions};
 use client::{
     CallError, CallId, Handle, Precondition, Queue, QueueError, ReceiveMode, Received, Settled,
     Settlement, Unknown,
@@ -54,23 +56,23 @@ impl Drop for Leases {
     }
 }
 
-type Leased = Result<(Vec<Received>, Leases), QueueError>;
+pub(crate) type Leased = (Vec<Received>, Leases);
 
 /// A receive that has no answer yet. If this is dropped, the receive goes on as a chore, which drops its leases.
-struct Unanswered<'a> {
-    receive: Option<Pin<Box<dyn Future<Output = Leased> + Send>>>,
+struct Unanswered<'a, T: 'static> {
+    receive: Option<Pin<Box<dyn Future<Output = T> + Send>>>,
     chores: &'a Chores,
 }
 
-impl Unanswered<'_> {
-    async fn answer(&mut self) -> Leased {
+impl<T> Unanswered<'_, T> {
+    async fn answer(&mut self) -> T {
         let leased = self.receive.as_mut().expect("it is answered once").await;
         self.receive = None;
         leased
     }
 }
 
-impl Drop for Unanswered<'_> {
+impl<T> Drop for Unanswered<'_, T> {
     fn drop(&mut self) {
         if let Some(receive) = self.receive.take() {
             self.chores.add(async { drop(receive.await) });
@@ -79,6 +81,12 @@ impl Drop for Unanswered<'_> {
 }
 
 impl Leases {
+    fn of(received: &[Received], queue: Queue, resources: Arc<SharedResources>) -> Self {
+        let unseen = received.iter().filter(|it| !it.is_repeated);
+        let returns = Vec::from_iter(unseen.map(|it| (it.delivery.handle, Settlement::Return)));
+        Self((!returns.is_empty()).then(|| Box::new(Undelivered { queue, returns, resources })))
+    }
+
     /// Attaches the leases to a response: they are kept if the response is written; otherwise the messages return to
     /// their queue.
     pub(crate) fn attach(self, response: &mut Response) {
@@ -105,21 +113,62 @@ pub(crate) async fn settle(
     queue.settle(&Vec::from_iter(messages.iter().map(|it| (it.delivery.handle, settlement)))).await
 }
 
-/// Leases the messages that are available now, without long polling.
-pub(crate) async fn receive_immediately(caller: &Caller, receive: Receive<'_>) -> Leased {
-    fn messages((all, _): &(Vec<Received>, Leases)) -> Vec<&Message> {
-        all.iter().map(|it| &it.delivery.message).collect()
-    }
-    let traffic = caller.traffic(receive.queue);
-    let described = || {
+fn messages((all, _): &Leased) -> Vec<&Message> {
+    all.iter().map(|it| &it.delivery.message).collect()
+}
+
+/// The bytes to reserve for a receive, if it is expected to be small.
+fn small_receive_bytes(
+    caller: &Caller,
+    receive: Receive<'_>,
+    traffic: &QueueTraffic,
+) -> Option<usize> {
+    traffic.small_receive_bytes(|| {
         let Some(known) = caller.cached_description(receive.queue) else { return 0 };
         let info = &known.description.info;
         (info.bytes / info.available.max(1) * info.available.min(receive.max.into())) as usize
-    };
+    })
+}
+
+/// Waits at the leader for messages, and says whether it had to. `None` if it cannot wait there, or has no memory.
+pub(crate) async fn receive_on_arrival(
+    caller: &Caller,
+    receive: Receive<'_>,
+    traffic: &QueueTraffic,
+    wait: Duration,
+) -> Result<Option<(Leased, bool)>, QueueError> {
+    let Receive { queue, precondition, max, mode, id, worker } = receive;
+    let guess = small_receive_bytes(caller, receive, traffic).filter(|_| id.is_none());
+    let room = guess.and_then(|it| caller.resources.budget.waiting_receives.try_reserve(it));
+    let Some((guess, _room)) = guess.zip(room) else { return Ok(None) };
+    let client = caller.main_client().with_timeout(CHORE_TIMEOUT);
+    let source = client.with_cancellation(&caller.withdrawal).queue(queue).provided(precondition);
+    let (queue, resources, worker) =
+        (client.queue(queue), caller.resources.clone(), worker.to_owned());
+    let receive = Box::pin(async move {
+        let options = ReceiveOptions { max: max as usize, mode, wait };
+        let arrival = source.receive_on_arrival(options, &worker).await?;
+        Ok::<_, QueueError>(arrival.map(|Arrival { messages, has_waited }| {
+            let leases = Leases::of(&messages, queue, resources);
+            ((messages, leases), has_waited)
+        }))
+    });
+    let mut unanswered = Unanswered { receive: Some(receive), chores: &caller.resources.chores };
+    let Some((leased, has_waited)) = unanswered.answer().await? else { return Ok(None) };
+    let admitted = caller.admit_small_receive(traffic, guess, leased, messages).await?;
+    Ok(admitted.map(|leased| (leased, has_waited)))
+}
+
+/// Leases the messages that are available now, without long polling.
+pub(crate) async fn receive_immediately(
+    caller: &Caller,
+    receive: Receive<'_>,
+) -> Result<Leased, QueueError> {
+    let traffic = caller.traffic(receive.queue);
     // A receive that is expected to be small returns its messages to the queue if they exceed its memory reservation.
     // So this path is not used for receives with an id, whose retry could race with the return.
     if receive.id.is_none()
-        && let Some(guess) = traffic.small_receive_bytes(described)
+        && let Some(guess) = small_receive_bytes(caller, receive, &traffic)
         && let Some(leased) =
             caller.fetch_small_receive(&traffic, guess, lease(caller, receive), messages).await?
     {
@@ -131,7 +180,7 @@ pub(crate) async fn receive_immediately(caller: &Caller, receive: Receive<'_>) -
 async fn lease(
     caller: &Caller,
     Receive { queue, precondition, max, mode, id, worker }: Receive<'_>,
-) -> Leased {
+) -> Result<Leased, QueueError> {
     let (client, lane) = caller.account.receive_client(caller.edge).await;
     let client = client.with_timeout(CHORE_TIMEOUT);
     let source = client.with_cancellation(&caller.withdrawal).queue(queue).provided(precondition);
@@ -141,10 +190,7 @@ async fn lease(
     let receive = Box::pin(async move {
         let received = source.receive(max, mode).worker(&worker).await?;
         drop(lane);
-        let unseen = received.iter().filter(|it| !it.is_repeated);
-        let returns = Vec::from_iter(unseen.map(|it| (it.delivery.handle, Settlement::Return)));
-        let is_held = !returns.is_empty();
-        let leases = Leases(is_held.then(|| Box::new(Undelivered { queue, returns, resources })));
+        let leases = Leases::of(&received, queue, resources);
         Ok((received, leases))
     });
     let mut unanswered = Unanswered { receive: Some(receive), chores: &caller.resources.chores };
@@ -171,10 +217,7 @@ mod tests {
     #[tokio::test]
     async fn a_receive_outlives_its_request_and_a_stop_waits_for_it() {
         let ((chores, runner), (answer, answered)) = (Chores::new(), oneshot::channel::<()>());
-        let receive = Box::pin(async {
-            answered.await.unwrap();
-            Ok(Default::default())
-        });
+        let receive = Box::pin(async { answered.await.unwrap() });
         drop(Unanswered { receive: Some(receive), chores: &chores });
         let mut done = pin!(chores.wait_until_done());
         assert!(done.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());

@@ -67,7 +67,7 @@ pub trait Observer: Send + 'static {
         let _ = (now, input);
     }
 
-    /// Called before the replica gets a watch (a long poll). Unlike [`on_input`](Self::on_input), also for the users of
+    /// Called when a request begins to wait for `query`. Unlike [`on_input`](Self::on_input), also for the users of
     /// a secured cluster.
     #[doc(hidden)]
     fn on_watch(&mut self, token: Token, query: &[u8]) {

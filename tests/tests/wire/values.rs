@@ -305,6 +305,8 @@ pub(super) fn client_frame() -> impl Strategy<Value = ClientFrame> {
         Just(Call::Query),
         any::<u64>().prop_map(|timeout| Call::Watch { timeout: Micros(timeout) }),
         Just(Call::Status),
+        any::<u64>().prop_map(|timeout| Call::ProposeWhenReady { timeout: Micros(timeout) }),
+        Just(Call::EndWait),
         Just(Call::QueryHere),
         Just(Call::QueryStale),
         option::of(node()).prop_map(|to| Call::Transfer { to }),

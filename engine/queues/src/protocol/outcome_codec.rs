@@ -223,6 +223,20 @@ impl Reply {
         (items as u64 * weight::REPLY_ITEM_BYTES + encoded as u64) / 1024 * 1024
     }
 
+    /// The leases, if this is the reply to a leasing receive.
+    pub(crate) fn leases(&self) -> Vec<LeaseRef> {
+        let (token, positions): (_, Vec<_>) = match (self, Outcome::of(self)) {
+            (Self::Received { token, deliveries, .. }, _) => {
+                (*token, deliveries.iter().map(|it| it.position).collect())
+            }
+            (_, Some(Outcome::Received { token, handouts, .. })) => {
+                (token, handouts.iter().map(|it| it.delivered.position).collect())
+            }
+            _ => return Vec::new(),
+        };
+        positions.into_iter().map(|position| LeaseRef { position, token }).collect()
+    }
+
     /// The lease on the last delivered message, if this is the reply to a leasing receive. Other outcomes are not
     /// decoded.
     #[must_use]

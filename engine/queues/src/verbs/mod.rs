@@ -226,7 +226,7 @@ impl State {
     }
 
     #[inline]
-    fn check_precondition(&self, request: &Request<'_>) -> Result<(), Refusal> {
+    pub(crate) fn check_precondition(&self, request: &Request<'_>) -> Result<(), Refusal> {
         let Some(terms) = &request.terms else { return Ok(()) };
         if queue_of_buffer(request.queue).is_some() {
             return Err(Refusal::Reserved);

@@ -190,6 +190,18 @@ impl State {
         });
         each.fold(0, u64::saturating_add).min(COMMAND_WORK_MAX.get())
     }
+
+    /// Appends the wake-up keys of the queues in which a publish would make a copy available now.
+    pub(crate) fn foretell_copies(&self, put: &PutView<'_>, keys: &mut Vec<u64>, work: &mut u64) {
+        let Some((topic, choice)) = self.queues.find_topic(put.to()).zip(put.publish.as_ref())
+        else {
+            return;
+        };
+        let Ok(route) = self.route(topic, put, &choice.chosen, work) else { return };
+        let queues = route.matches.iter().filter(|it| !it.is_deferred).filter_map(|it| it.queue);
+        let queues = queues.map(|it| &self.queues[it]);
+        keys.extend(queues.filter(|it| it.meta.copy_delay_millis() == 0).map(|it| it.key));
+    }
 }
 
 impl Route {

@@ -27,6 +27,11 @@ crate::bounds! {
     HOLDERS_MAX: usize = 16_384, lowest 1;
     /// How many addresses of nodes outside the membership are cached; the least recently seen is evicted.
     STRANGERS_MAX: usize = 16, lowest 1;
+    /// How many commands of a batch, and messages of a transaction, a leader searches for what waiting receives could get.
+    /// Under a load that fills batches, few consumers wait.
+    FORETOLD_MAX: usize = 32, lowest 1;
+    /// How long a consumer has to confirm an offer, in microseconds.
+    OFFER_MICROS_MAX: u64 = limits::LONG_POLL_HEAD_START.0, lowest 500;
 
     // ---- Client.
 
@@ -41,4 +46,6 @@ crate::bounds! {
     BLOCK_ITEMS_MAX: usize = 16_384, lowest 1;
     /// The most command batches (blocks) that one client has in flight. Beyond it, commands are queued and batched.
     BLOCKS_IN_FLIGHT_MAX: usize = 4, lowest 1;
+    /// The most receives of one client that wait at the leader, each in a session of its own. Further ones use watches.
+    WAIT_SESSIONS_MAX: usize = 16, lowest 1;
 }

@@ -42,6 +42,7 @@ mod map;
 mod membership;
 mod metrics;
 mod moved;
+mod offers;
 mod overload;
 mod ownership;
 mod permissions;

@@ -75,7 +75,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         if self.dialling.security.is_none() {
             return;
         }
-        if let AuditEvent::Request(Request::Propose(block)) = deed
+        if let AuditEvent::Request(
+            Request::Propose(block) | Request::ProposeWhenReady { block, .. },
+        ) = deed
             && let Ok(block) = Block::parse(block)
         {
             for (_, command) in block.commands() {

@@ -9,6 +9,7 @@ use crate::ports::{ClockPort, DiskPort};
 use bytes::Bytes;
 use engine::access::{User, Who};
 use engine::api::{Rejection, Request, Response};
+use engine::limits::WAITING_BLOCK_BYTES_MAX;
 use engine::replica::driver::Input;
 use engine::wire::client::{Call, ClientFrame, NodeStatus};
 use queues::wire::ServerFrame;
@@ -28,7 +29,14 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             ClientFrame::Call { request, call } => (request, call),
         };
         let asked = match call {
-            Call::Propose => Request::Propose(tail),
+            Call::ProposeWhenReady { timeout } if tail.len() <= WAITING_BLOCK_BYTES_MAX => {
+                Request::ProposeWhenReady { block: tail, until: self.now.monotonic + timeout }
+            }
+            Call::Propose | Call::ProposeWhenReady { .. } => Request::Propose(tail),
+            Call::EndWait => {
+                let token = self.clients.token_of(connection, request);
+                return token.into_iter().for_each(|token| self.step(Input::EndWait { token }));
+            }
             Call::Query => Request::Query(tail),
             Call::QueryHere => Request::QueryHere(tail),
             Call::QueryStale => Request::QueryStale(tail),
@@ -48,15 +56,17 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             // The client then picks another node from the members that it knows.
             return self.respond(token, Response::Rejected(Rejection::ShuttingDown));
         }
-        if let Request::Watch { query, .. } = &asked {
-            self.service.on_watch(token, query);
-        }
+        let may_wait = matches!(asked, Request::Watch { .. } | Request::ProposeWhenReady { .. });
         self.audit(connection, &AuditEvent::Request(&asked));
         let who = self.clients.principal(connection);
         if who == Who::Anybody && self.dialling.security.is_none() {
-            return self.step(Input::Request { token, who: None, request: asked });
+            self.step(Input::Request { token, who: None, request: asked });
+        } else {
+            self.handle(Input::Request { token, who: Some(who), request: asked });
         }
-        self.handle(Input::Request { token, who: Some(who), request: asked });
+        if may_wait && let Some(query) = self.replica.watched_query(token) {
+            self.service.on_watch(token, query);
+        }
     }
 
     fn send_status(&mut self, connection: ConnectionId, request: u64) {

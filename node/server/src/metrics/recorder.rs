@@ -42,7 +42,7 @@ impl Recorder {
         }
     }
 
-    /// Call before the replica gets a watch.
+    /// Call when a request begins to wait for `query`.
     pub fn on_watch(&mut self, token: Token, query: &[u8]) {
         self.watches.insert(token, query);
     }

@@ -351,10 +351,15 @@ impl Clients {
 
     /// Ends a client's call without an answer, and returns its token if it was still pending.
     pub(crate) fn forget(&mut self, connection: ConnectionId, request: u64) -> Option<Token> {
+        let token = self.token_of(connection, request)?;
+        self.end_call(token).map(|_| token)
+    }
+
+    /// The token of a pending call.
+    pub(crate) fn token_of(&self, connection: ConnectionId, request: u64) -> Option<Token> {
         let is_meant = |call: Call| (call.connection, call.request) == (connection, request);
         let slot = self.calls.iter().position(|place| place.call.is_some_and(is_meant))?;
-        let token = make_token(self.calls[slot].generation, slot);
-        self.end_call(token).map(|_| token)
+        Some(make_token(self.calls[slot].generation, slot))
     }
 
     /// Allocates the request token for a new call; `None` if the connection is gone already.

@@ -20,9 +20,11 @@ use crate::checkers::oracle::{Rule, Violation};
 use crate::history::{Action, CommittedLog, History, Operation, Outcome, Request, StaleRead};
 use crate::support::difference;
 use crate::trace::format;
+use crate::worlds::real_nodes::library::receive_reply;
 use crate::worlds::real_nodes::verdict::apply;
 use engine::ids::LogIndex;
-use queues::Reply;
+use queues::{Command, Query, Reply};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The result of replaying the log.
@@ -45,10 +47,16 @@ pub(super) fn build_history_from_log(
     model: Model,
 ) -> Result<History, Violation> {
     let explanation = replay(calls, log, applied_us, model)?;
-    let matched = CallMatching::new(calls, &explanation.effects);
+    let matched = CallMatching::new(
+        calls,
+        &explanation.effects,
+        &explanation.reads.keys().copied().collect(),
+    );
     for (number, call) in calls.iter().enumerate().filter(|(_, call)| call.is_answered()) {
         let is_explained = match call.action {
-            Action::Command(_) => matched.effect_of(number).is_some(),
+            Action::Command(_) => {
+                matched.effect_of(number).is_some() || explanation.reads.contains_key(&number)
+            }
             Action::Query(_) | Action::StaleQuery(_) => explanation.reads.contains_key(&number),
         };
         if !is_explained {
@@ -108,7 +116,10 @@ fn replay(
 
 /// Answered reads, by the index at which they were answered. A describe-queue call reports no index, so it is listed
 /// under every index at which it may have been answered.
-struct ReadsByIndex<'a>(BTreeMap<LogIndex, Vec<(usize, &'a Request, &'a Reply)>>);
+struct ReadsByIndex<'a>(BTreeMap<LogIndex, Vec<AnsweredRead<'a>>>);
+
+/// The number of the call, its query and its reply.
+type AnsweredRead<'a> = (usize, Cow<'a, Request>, &'a Reply);
 
 impl<'a> ReadsByIndex<'a> {
     /// Collects the reads, omitting any whose index is impossible for the time of its call.
@@ -119,11 +130,17 @@ impl<'a> ReadsByIndex<'a> {
             // A linearizable read must see every entry applied anywhere before the call. No read can see an entry that
             // was first applied after it returned.
             let applied_by = |us: u64| applied_us.partition_point(|at_us| *at_us <= us) as u64;
-            let (query, first) = match &call.action {
-                Action::Query(query) => {
-                    (query, call.invoked_us.checked_sub(1).map_or(0, applied_by))
+            let fresh = call.invoked_us.checked_sub(1).map_or(0, applied_by);
+            let (query, reply, first) = match &call.action {
+                Action::Query(query) => (Cow::Borrowed(query), reply, fresh),
+                Action::StaleQuery(query) => (Cow::Borrowed(query), reply, 0),
+                // A wait that ends without messages need not be in the log.
+                Action::Command(Request::Command(Command::Receive { queue, .. }))
+                    if call.is_waiting && *reply == receive_reply(&[]) =>
+                {
+                    let query = Query::Available { queue: queue.clone() };
+                    (Cow::Owned(query.into()), &Reply::Available(false), fresh)
                 }
-                Action::StaleQuery(query) => (query, 0),
                 Action::Command(_) => continue,
             };
             let mut possible = first..=applied_by(call.returned_us);
@@ -131,7 +148,7 @@ impl<'a> ReadsByIndex<'a> {
                 possible = read.at.0.max(first)..=read.at.0.min(*possible.end());
             }
             for at in possible {
-                reads.entry(LogIndex(at)).or_default().push((number, query, reply));
+                reads.entry(LogIndex(at)).or_default().push((number, query.clone(), reply));
             }
         }
         Self(reads)
@@ -178,7 +195,9 @@ fn write_history(calls: &[Call], explanation: &LogReplay, matched: &CallMatching
             operation.command = Some(effect.name);
             operation.action = Action::Command(effect.command.clone());
             operation.outcome = outcome_of_call(call, effect.index, &effect.reply);
-        } else if let Some((at, reply)) = explanation.reads.get(&number) {
+        } else if let Some((at, reply)) = explanation.reads.get(&number)
+            && !call.is_waiting
+        {
             operation.outcome = outcome_of_call(call, *at, reply);
             // Monotonicity cannot be checked if the answer may be from before or after a restart of the node.
             if let CallResult::Read { read, life } = &call.end

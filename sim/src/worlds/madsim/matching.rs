@@ -20,7 +20,7 @@ enum EffectOrigin {
     Nobody,
     /// The call with this number.
     Call(usize),
-    /// A poll by this long-polling receive that returned no messages. One call may have many such polls.
+    /// An attempt of this long-polling receive that brought its caller no messages. One call may have many.
     EmptyAttempt(usize),
     /// The client library sent the command on its own; see [`is_sent_by_library`].
     Library,
@@ -41,14 +41,27 @@ pub(super) struct CallMatching<'a> {
     exposed: Vec<Reply>,
     owners: Vec<EffectOrigin>,
     by_call: BTreeMap<usize, usize>,
+    /// The calls whose answers need no effect.
+    reads: BTreeSet<usize>,
 }
 
 impl<'a> CallMatching<'a> {
     /// Matches effects, which are in the order of the log, with calls.
-    pub(super) fn new(calls: &'a [Call], effects: &'a [EffectiveCommand]) -> Self {
+    pub(super) fn new(
+        calls: &'a [Call],
+        effects: &'a [EffectiveCommand],
+        reads: &BTreeSet<usize>,
+    ) -> Self {
         let exposed = effects.iter().map(|effect| as_seen_by_caller(&effect.reply)).collect();
         let owners = vec![EffectOrigin::Nobody; effects.len()];
-        let mut matched = Self { calls, effects, exposed, owners, by_call: BTreeMap::new() };
+        let mut matched = Self {
+            calls,
+            effects,
+            exposed,
+            owners,
+            by_call: BTreeMap::new(),
+            reads: reads.clone(),
+        };
         let mut groups: BTreeMap<Vec<u8>, SameContentGroup> = BTreeMap::new();
         for (number, call) in calls.iter().enumerate() {
             if let Action::Command(command) = &call.action {
@@ -63,7 +76,38 @@ impl<'a> CallMatching<'a> {
             }
         }
         groups.values().for_each(|group| matched.match_group(group));
+        groups.values().for_each(|group| matched.match_unseen_deliveries(group));
         matched
+    }
+
+    /// A waiting receive may lease messages that its caller never sees. Its session then gives them back, or is not used
+    /// again. Messages that a caller did see are never given back.
+    fn match_unseen_deliveries(&mut self, group: &SameContentGroup) {
+        for &ordinal in &group.effects {
+            let EffectiveCommand { at_us, name, command, reply, .. } = &self.effects[ordinal];
+            let is_waiting = |call: &&usize| {
+                self.calls[**call].is_waiting && self.calls[**call].may_take_effect_at(*at_us)
+            };
+            let is_unseen = match self.owners[ordinal] {
+                EffectOrigin::Nobody => true,
+                EffectOrigin::Call(call) => !self.calls[call].is_answered(),
+                EffectOrigin::EmptyAttempt(_) | EffectOrigin::Library => false,
+            };
+            let Some(call) = group.calls.iter().find(is_waiting).filter(|_| is_unseen) else {
+                continue;
+            };
+            let Some(undo) = reply.return_command(&command.encode()) else { continue };
+            let next =
+                (ordinal + 1..self.effects.len()).find(|it| self.effects[*it].name.0 == name.0);
+            match next {
+                Some(next) if self.effects[next].command.encode() != undo => continue,
+                Some(next) => self.owners[next] = EffectOrigin::Library,
+                None => {}
+            }
+            if self.owners[ordinal] == EffectOrigin::Nobody {
+                self.owners[ordinal] = EffectOrigin::EmptyAttempt(*call);
+            }
+        }
     }
 
     /// The effect that a call had, if it is known to have had one.
@@ -110,7 +154,8 @@ impl<'a> CallMatching<'a> {
     }
 
     fn may_have_caused(&self, call: usize, effect: usize) -> bool {
-        self.calls[call].may_have_caused(self.effects[effect].at_us, &self.exposed[effect])
+        !self.reads.contains(&call)
+            && self.calls[call].may_have_caused(self.effects[effect].at_us, &self.exposed[effect])
     }
 
     fn match_greedily(&mut self, group: &SameContentGroup, effect: usize) {
@@ -294,7 +339,7 @@ mod tests {
         ];
         let effects =
             [effect(55, received(&[])), effect(58, received(&[7])), effect(90, received(&[]))];
-        let matched = CallMatching::new(&calls, &effects);
+        let matched = CallMatching::new(&calls, &effects, &BTreeSet::new());
         assert_eq!((matched.effect_of(0), matched.effect_of(1)), (Some(2), Some(1)));
         assert_eq!(matched.background_effects().collect::<Vec<_>>(), [(0, 50)]);
     }
@@ -303,7 +348,7 @@ mod tests {
     fn a_call_of_unknown_outcome_explains_one_effect_at_any_time_after_it_began() {
         let calls = [call(false, 50, 60, CallResult::Unknown)];
         let effects = [effect(40, received(&[1])), effect(900, received(&[2]))];
-        let matched = CallMatching::new(&calls, &effects);
+        let matched = CallMatching::new(&calls, &effects, &BTreeSet::new());
         assert_eq!(matched.effect_of(0), Some(1));
         assert_eq!(matched.owners[0], EffectOrigin::Nobody);
     }
@@ -315,7 +360,7 @@ mod tests {
             call(false, 30, 60, CallResult::Answered(received(&[2]))),
         ];
         let effects = [effect(50, received(&[2]))];
-        let matched = CallMatching::new(&calls, &effects);
+        let matched = CallMatching::new(&calls, &effects, &BTreeSet::new());
         assert_eq!((matched.effect_of(0), matched.effect_of(1)), (None, Some(0)));
     }
 
@@ -323,6 +368,9 @@ mod tests {
     fn a_call_that_was_told_it_had_no_effect_explains_none() {
         let calls = [call(false, 0, 100, CallResult::NoEffect("rejected".to_owned()))];
         let effects = [effect(50, received(&[1]))];
-        assert_eq!(CallMatching::new(&calls, &effects).owners, [EffectOrigin::Nobody]);
+        assert_eq!(
+            CallMatching::new(&calls, &effects, &BTreeSet::new()).owners,
+            [EffectOrigin::Nobody]
+        );
     }
 }

@@ -18,7 +18,7 @@ use crate::worlds::damage_budget::ObservedLog;
 use crate::worlds::lockstep::clock::EPOCH_US;
 use crate::worlds::real_nodes::node_index;
 use crate::worlds::real_nodes::verdict::{LIST_ALL_QUEUES, QueueContentReplies, browse_queries};
-use engine::api::Request;
+use engine::api::{Request, Token};
 use engine::engine::{RoleName, Status};
 use engine::ids::{LogIndex, NodeId, Term};
 use engine::raft::{Body, Membership, Message};
@@ -43,6 +43,8 @@ pub(super) struct NodeObserver {
     led: Term,
     pace: LogTimeRateChecker,
     wake_ups: WakeUps,
+    /// The latest request that may become a watch.
+    may_wait: Option<Token>,
     /// The memberships that the node may have used for quorums: the one at its previous event-loop iteration, and the
     /// current one.
     memberships: [Membership; 2],
@@ -65,6 +67,7 @@ impl NodeObserver {
             led: Term::ZERO,
             pace: LogTimeRateChecker::default(),
             wake_ups: WakeUps::default(),
+            may_wait: None,
             memberships: Default::default(),
             is_removed: false,
             settled: None,
@@ -310,6 +313,9 @@ impl Observer for NodeObserver {
             Input::Request { token, who: None, request: Request::Watch { query, .. } } => {
                 self.wake_ups.asked(*token, query);
             }
+            Input::Request { token, who: None, request: Request::ProposeWhenReady { .. } } => {
+                self.may_wait = Some(*token);
+            }
             Input::Cancel { token } => self.wake_ups.forgotten(*token),
             Input::Packet { from, packet } => {
                 let is_snapshot = |it: &&Message| matches!(it.body, Body::Snapshot { .. });
@@ -320,6 +326,12 @@ impl Observer for NodeObserver {
                 world.record_if_violation(result);
             }
             _ => {}
+        }
+    }
+
+    fn on_watch(&mut self, token: Token, query: &[u8]) {
+        if self.may_wait.take() == Some(token) {
+            self.wake_ups.asked(token, query);
         }
     }
 

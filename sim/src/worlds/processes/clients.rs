@@ -3,6 +3,7 @@
 //!
 //! Next: `real_nodes::clients` for the workload; `tap`, which records the history and checks message bodies.
 
+use crate::history::Request;
 use crate::scenario::Scenario;
 use crate::scenario::tape::Operation;
 use crate::scenario::tape::task::{Task, TaskAction};
@@ -12,7 +13,7 @@ use crate::worlds::real_nodes::library::{self, LibraryCall};
 use crate::worlds::real_nodes::lock;
 use client::{Client, Options};
 use engine::ids::ClusterId;
-use queues::Reply;
+use queues::{Command, Reply};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -35,7 +36,13 @@ impl Caller for ProxiedCaller {
         Client::connect(&self.addresses, options).await.ok()
     }
 
-    async fn call(&self, client: &Client, call: LibraryCall) -> Option<Reply> {
+    async fn call(&self, client: &Client, mut call: LibraryCall) -> Option<Reply> {
+        // The tap cannot tell what a leader does with a receive that waits there.
+        if let Request::Command(Command::Receive { queue, .. }) = &call.request
+            && !call.wait.is_zero()
+        {
+            let _is_ready = client.queue(queue).wait(std::mem::take(&mut call.wait)).await;
+        }
         library::perform(client, call, |_| ()).await.ok()
     }
 }

@@ -307,7 +307,11 @@ impl ConnectionTap {
                 recorder.record_read(self.client, &frame.tail, false)?
             }
             Call::QueryStale => recorder.record_read(self.client, &frame.tail, true)?,
+            Call::ProposeWhenReady { .. } => {
+                return Err(recorder.integrity_violation("a receive waits at the leader".into()));
+            }
             Call::Watch { .. }
+            | Call::EndWait
             | Call::Change(_)
             | Call::Transfer { .. }
             | Call::Status

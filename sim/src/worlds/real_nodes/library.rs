@@ -11,9 +11,10 @@ use client::{
 };
 use engine::hlc::Hlc;
 use engine::ids::LeaseToken;
+use engine::limits::OFFERED_LEASE_MILLIS_MIN;
 use queues::{
     Accepted, Action, Browsed, Command, Delivered, Inquiry, Invalid, LeaseRef, Message, Operation,
-    Outcome, Precondition, Query, Reply, SendOptions, TopicInquiry,
+    Outcome, Precondition, Query, ReceiveMode, Reply, SendOptions, TopicInquiry,
 };
 use std::time::Duration;
 
@@ -46,6 +47,15 @@ impl LibraryCall {
             }
             Request::Operation(it) if it.action == Action::Touch => {
                 Request::Inquiry(Inquiry::Describe { queue: it.queue })
+            }
+            // Most drawn leases are too short for the leader to offer them.
+            Request::Command(Command::Receive {
+                queue,
+                max,
+                mode: ReceiveMode::Lease { millis },
+            }) if watch.is_some() && !millis.is_multiple_of(4) => {
+                let mode = ReceiveMode::Lease { millis: millis.max(OFFERED_LEASE_MILLIS_MIN) };
+                Request::Command(Command::Receive { queue, max, mode })
             }
             // The library chooses the encoding.
             Request::Operation(Operation {

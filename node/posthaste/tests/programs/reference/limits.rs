@@ -56,6 +56,10 @@ pub(super) fn page() -> String {
         ("bytes of one receive or browse", bytes(DELIVERY_BYTES_TARGET), "Further messages wait for the next call. A larger message is returned on its own."),
         ("commands in flight on one client", count(SESSION_WINDOW), "Further ones wait in the client."),
     ])
+    + &section("Long polls", [
+        ("shortest lease with which a receive shares the commit of a send", format_duration(OFFERED_LEASE_MILLIS_MIN), "A shorter lease, a take and a client more than 100 ms from the leader need a second commit."),
+        ("such receives of one client at a time", count(bounds::network::WAIT_SESSIONS_MAX.get()), "Each has a session. Further ones need a second commit."),
+    ])
     + &section("Topics and transactions", [
         ("name of a topic", bytes(TOPIC_NAME_BYTES_MAX), ""),
         ("subject, or pattern", bytes(SUBJECT_BYTES_MAX), "A pattern has two `#` at most."),
