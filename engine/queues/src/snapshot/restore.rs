@@ -11,6 +11,7 @@ use crate::state::catalog::QueueList;
 use crate::store::garbage::Garbage;
 use crate::store::key::IdScope;
 use crate::store::message::{MessageState, NO_SLOT, QueueId, Slot};
+use crate::store::table::TablePlan;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use engine::agreement::LEVEL_OPERATIONS;
@@ -21,6 +22,7 @@ use engine::state_machine::{BodyChanges, RestoreError, RestoreProgress, Snapshot
 
 /// The cost, in steps, of freeing or restoring a queue, excluding its messages and settings.
 const RESTORE_STEPS_PER_QUEUE: usize = 4;
+const BUCKETS_CLEARED_PER_STEP: usize = 512;
 
 /// A restore that is under way.
 #[derive(Debug)]
@@ -36,6 +38,7 @@ pub(super) struct IncrementalRestore {
     /// The queues' limits, kept until all queues are restored, because they may name dead-letter queues.
     limits: VecDeque<Retention>,
     last: PreviousMessage,
+    ids: Option<TablePlan>,
 }
 
 /// The stage of a restore, which determines what its next step does.
@@ -49,6 +52,8 @@ enum Stage {
     MessageCount,
     /// Reads the next message; this many remain.
     Messages(u64),
+    /// Sizes the dedup table: counts the ids from this slot on, and then allocates its shards.
+    PlanIds(Slot),
     /// Adds message ids to the dedup table, starting at this slot.
     Ids(Slot),
     Link(LinkProgress),
@@ -75,12 +80,23 @@ impl IncrementalRestore {
             garbage.add(abandoned.last.letters);
             garbage.add(abandoned.last.moved_to);
             garbage.add(abandoned.limits);
+            abandoned.ids.into_iter().for_each(|it| it.finish().discard(&mut garbage));
             old_queues.push(abandoned.new.discard(&mut garbage));
         }
         let new = old.empty_with_same_limits(IdScope::default());
         old_queues.push(old.discard(&mut garbage));
         let (counts, limits, last) = Default::default();
-        Self { garbage, old_queues, new, stage: Stage::Free, position: 0, counts, limits, last }
+        Self {
+            garbage,
+            old_queues,
+            new,
+            stage: Stage::Free,
+            position: 0,
+            counts,
+            limits,
+            last,
+            ids: None,
+        }
     }
 
     /// Continues the restore for about `steps_max` steps. Returns its progress and the number of steps taken.
@@ -158,8 +174,10 @@ impl IncrementalRestore {
                 new.messages.set_restoring(false);
                 new.dedup.sends_since_forgetting = counts.sends_since_forgetting;
                 self.garbage.add(core::mem::take(&mut last.moved_to));
-                Some(Stage::Ids(0))
+                self.ids = TablePlan::for_len(new.messages.used_slot_count() as usize);
+                Some(if self.ids.is_some() { Stage::PlanIds(0) } else { Stage::Ids(0) })
             }
+            Stage::PlanIds(first) => return Ok(Some(self.plan_ids(first, steps_max))),
             // Reading a message changes the state, so wait until all its bytes have arrived.
             Stage::Messages(_) if !is_end && reader.rest().len() < MESSAGE_BYTES_MAX => None,
             Stage::Messages(left) => {
@@ -194,6 +212,23 @@ impl IncrementalRestore {
             self.stage = next;
             reader.steps_since(start)
         }))
+    }
+
+    fn plan_ids(&mut self, first: Slot, steps_max: usize) -> usize {
+        let (plan, messages) = (self.ids.as_mut().expect("set with the stage"), &self.new.messages);
+        let count = (messages.used_slot_count() as usize - first as usize).min(steps_max);
+        if count > 0 {
+            let slots = (first..first + count as Slot).filter(|it| messages.copy_of(*it).is_none());
+            slots.for_each(|slot| plan.count(messages.key(slot).hash()));
+            self.stage = Stage::PlanIds(first + count as Slot);
+            return count;
+        }
+        if let Some(len) = plan.allocate_next() {
+            return 1 + len / BUCKETS_CLEARED_PER_STEP;
+        }
+        self.new.dedup.set_table(self.ids.take().expect("seen above").finish());
+        self.stage = Stage::Ids(0);
+        1
     }
 
     /// Frees the old state before anything of the new is built, so that memory never holds both.

@@ -133,6 +133,11 @@ impl Dedup {
         self.table.entry(messages.key(slot).hash(), |_| false, hasher(messages)).insert(slot);
     }
 
+    /// Replaces the table, which must be empty.
+    pub(crate) fn set_table(&mut self, table: LazyTable) {
+        self.table = table;
+    }
+
     /// Indexes up to [`PREFETCH_MAX`] restored messages. Returns whether all their keys are new.
     pub(crate) fn insert_restored_ids(
         &mut self,
@@ -143,7 +148,7 @@ impl Dedup {
         let key = |slot| messages.key(slot);
         let mut hashes = [0; PREFETCH_MAX];
         hashes.iter_mut().zip(numbers.clone()).for_each(|(hash, slot)| *hash = key(slot).hash());
-        self.table.prefetch(&hashes[..numbers.len()]);
+        self.prefetch(messages, &hashes[..numbers.len()]);
         numbers.into_iter().filter(|slot| messages.copy_of(*slot).is_none()).all(|slot| {
             let Entry::Vacant(vacant) = self.entry(messages, dropped, key(slot)) else {
                 self.insert_released(messages, slot);

@@ -4,7 +4,7 @@
 //! swept when it is full or mostly stale. A stale number is either free or has been reused for another key: lookups
 //! compare keys, and so skip it. Next: `dedup`, which uses it.
 
-use super::{Table, with_hashes};
+use super::{SHARDS, Table, with_hashes};
 use crate::store::garbage::Garbage;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -26,6 +26,41 @@ pub(crate) struct LazyTable {
     table: Table<u32>,
     /// The number of stale values in each shard.
     stale: Vec<u32>,
+}
+
+/// Sizes a table for hashes that are known in advance. Growing it instead would load every key again, several times.
+#[derive(Debug)]
+pub(crate) struct TablePlan {
+    table: Table<u32>,
+    /// How many values the shards get that are not allocated yet.
+    lens: Vec<u32>,
+}
+
+impl TablePlan {
+    /// `None` for so few values that growing costs little.
+    pub(crate) fn for_len(len: usize) -> Option<Self> {
+        let count = len.div_ceil(VALUES_PER_SHARD_MAX.get());
+        (count > SHARDS / 4).then(|| {
+            let shards = Vec::from_iter((0..count.max(SHARDS)).map(|_| HashTable::new()));
+            Self { lens: vec![0; shards.len()], table: Table { shards, inserts: 0 } }
+        })
+    }
+
+    #[inline]
+    pub(crate) fn count(&mut self, hash: u64) {
+        self.lens[self.table.shard(hash)] += 1;
+    }
+
+    /// Allocates one shard, once all hashes are counted. Returns its size; `None` if none is left.
+    pub(crate) fn allocate_next(&mut self) -> Option<usize> {
+        let len = self.lens.pop()? as usize;
+        self.table.shards[self.lens.len()] = HashTable::with_capacity(len);
+        Some(len)
+    }
+
+    pub(crate) fn finish(self) -> LazyTable {
+        LazyTable { stale: vec![0; self.table.shards.len()], table: self.table }
+    }
 }
 
 impl LazyTable {
@@ -218,6 +253,24 @@ mod tests {
         assert!(keyed.has_all_keys() && keyed.capacity() < 3 * count, "{}", keyed.capacity());
         (0..count).for_each(|number| keyed.set(number, None));
         assert!(keyed.has_all_keys() && keyed.capacity() < count / 3, "{}", keyed.capacity());
+    }
+
+    #[test]
+    fn a_planned_table_takes_its_values_without_growing() {
+        let count = SHARDS * VALUES_PER_SHARD_MAX.get() * 5 / 4;
+        let mut keyed = TableFixture::new(count, |key| folded_multiply(key, 0));
+        let mut plan = TablePlan::for_len(count).expect("it is large");
+        (0..count as u64).for_each(|key| plan.count((keyed.hash)(key)));
+        assert_eq!(core::iter::from_fn(|| plan.allocate_next()).sum::<usize>(), count);
+        keyed.table = plan.finish();
+        let capacity = keyed.capacity();
+        (0..count).for_each(|key| keyed.set(key, Some(key as u64)));
+        assert!(keyed.has_all_keys() && capacity < 2 * count, "{capacity}");
+        assert!(
+            keyed.capacity() < capacity + capacity / 100,
+            "{} from {capacity}",
+            keyed.capacity()
+        );
     }
 
     proptest! {

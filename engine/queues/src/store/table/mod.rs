@@ -7,7 +7,7 @@
 
 mod lazy;
 
-pub(crate) use lazy::LazyTable;
+pub(crate) use lazy::{LazyTable, TablePlan};
 
 use super::garbage::{Discardable, Garbage};
 use alloc::vec::Vec;
