@@ -157,6 +157,11 @@ impl History {
         let without_leap = Conditions { expects_leap_second: false, ..conditions };
         engine::probes::Probe("only a leap second explains what applications have seen")
             .hit_if(expects_leap_second && checker::check(&self.events, without_leap).is_err());
+        let at_level_11 = Conditions { level_11_from_ms: 0, ..conditions };
+        engine::probes::Probe("only level 10 explains what applications have seen").hit_if(
+            (1..u64::MAX).contains(&conditions.level_11_from_ms)
+                && checker::check(&self.events, at_level_11).is_err(),
+        );
         checker::check(&self.events, conditions)
     }
 

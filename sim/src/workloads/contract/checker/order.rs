@@ -1,7 +1,5 @@
 //! The rules on the order of deliveries, and on the consumers of a group.
 
-use engine::probes::Probe;
-
 use super::facts::{End, Fact, Item, Span};
 use super::queue::{Arrival, Delivery, Queue, Send};
 
@@ -25,14 +23,6 @@ impl Queue<'_> {
             // A message that is stored at level 10 has no tenant, whatever its header says.
             let may_lack_tenant =
                 one.tenant.is_some() && self.conditions.may_be_at_level_10(older.span.from);
-            Probe("a tenant's message overtakes one that was stored at level 10").hit_if(
-                may_lack_tenant
-                    && delivered.iter().any(|(newer, it, _)| {
-                        newer.message.tenant == one.tenant
-                            && older.span.to < newer.span.from
-                            && it.receive.to < first.receive.from
-                    }),
-            );
             let later = delivered.iter().filter(|(newer, ..)| match is_grouped {
                 true => one.group == newer.message.group,
                 false if may_lack_tenant || one.tenant != newer.message.tenant => {
