@@ -253,9 +253,9 @@ fn sns_message(
     let is_invalid =
         |it: &str| !(1..=100).contains(&it.chars().count()) || it.contains(char::is_control);
     faults.add(INVALID, message.subject.as_deref().is_some_and(is_invalid));
-    // Thirty attributes with their types, the topic, a subject and both ids take all 64 headers.
+    // Thirty attributes with their types, the topic, a subject, and a group with its id or tenant take all 64 headers.
     let typed = message.attributes.iter().filter(|it| it.kind != "String").count();
-    message.trace.take_if(|_| typed == 30 && message.subject.is_some() && setup.is_fifo);
+    message.trace.take_if(|_| typed == 30 && message.subject.is_some() && message.group.is_some());
     message
 }
 
