@@ -2,7 +2,7 @@
 
 use crate::delivery::Node;
 
-/// `waiting N` returns once that many consumers wait, and `index` prints the length of the log.
+/// In the script, `waiting N` returns once that many consumers wait.
 async fn run(script: &str, expected: &[&str]) {
     let node = Node::start().await;
     let prelude = format!(
@@ -21,8 +21,8 @@ async fn a_stopped_consumer_costs_its_message_no_attempt() {
         waiting 1; kill -STOP $stopped
         p send q first; p receive q --wait 20s --lease 1h --json
         kill -CONT $stopped; waiting 1
-        p send q second; wait $stopped; echo "then $(cut -f2 stopped)""#;
-    run(script, &[r#""attempt":1"#, r#""body":"first""#, "then second"]).await;
+        p send q second; wait $stopped; cat stopped"#;
+    run(script, &[r#""attempt":1"#, r#""body":"first""#, "second"]).await;
 }
 
 #[tokio::test]
