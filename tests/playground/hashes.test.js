@@ -9,7 +9,8 @@ const RANGES = [
   // Seed 33 installs a snapshot at a time that depends on the cost of freeing the old state.
   ["operations", 0, 66],
   ["operations", CORRUPTION_SEEDS, 10],
-  ...build.workloads.slice(1).map((workload) => [workload, 0, 2]),
+  // Seed 0 stays at feature level 10, where jobs and tenants do nothing.
+  ...build.workloads.slice(1).map((workload) => [workload, 1, 2]),
 ];
 
 test("102 seeds have equal trace hashes natively and in the browser", async (t) => {
